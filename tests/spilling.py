@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.engines.hashtable.layers import old_pairs, sorting
+from kvql_server.engines.hashtable.lsm import old_pairs, sorting
 from kvql_server.sql.planning import write_plans
 from kvql_server.transaction import batch_writes, batches, bulk_writes, guards, index_use, scratch, spilled, write_set
 

@@ -69,7 +69,7 @@ def test_verify_reports_what_it_cannot_check_without_numpy(tmp_path, monkeypatch
     with kvql.connect(str(tmp_path / "store"), files=tmp_path, autocommit=True) as con:
         con.execute("IMPORT FROM 'a.csv' KEY id")
     assert "numpy" not in report()
-    module = "kvql_server.engines.hashtable.layers.columns"
+    module = "kvql_server.engines.hashtable.lsm.columns"
     monkeypatch.delattr(module)
     monkeypatch.setitem(sys.modules, module, None)
     assert "install numpy to compare its columns" in report()

@@ -15,7 +15,7 @@ import pytest
 from tests.spilling import spill_early
 
 SERVER_PREFIX = ("env", f"PYTHONPATH={Path(__file__).parents[2]}", sys.executable, "-m", "tests.soak.bulk_paths")
-_LAYERS = "kvql_server.engines.hashtable.layers"
+_LAYERS = "kvql_server.engines.hashtable.lsm"
 _SETTINGS = {
     "bulk": {
         "kvql.files.loading.FILE_BYTES_MIN": 0,

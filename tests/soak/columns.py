@@ -20,8 +20,8 @@ from kvql_server.engines import write_blocks
 from kvql_server.engines.column_cache import frame, packed, segments, stored_frame
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable.frame_cache import Frames
-from kvql_server.engines.hashtable.layers import writer
-from kvql_server.engines.hashtable.layers.file import Damaged, Layer
+from kvql_server.engines.hashtable.lsm import writer
+from kvql_server.engines.hashtable.lsm.file import Damaged, Layer
 from kvql_server.engines.hashtable.resident import Resident
 from kvql_server.frontends import local
 from kvql_server.sql.operators import batches, sources

@@ -2,7 +2,7 @@
 
 The commit of such a statement deletes a *mark* for each key: a key of the system namespace that never exists, and whose
 text is an :class:`Erasure`. So the marks are durable with the commit, but only the log has them. The save that ends
-this log removes the states from the history, and makes the layers with the keys overdue (``layers.erasure``).
+this log removes the states from the history, and makes the layers with the keys overdue (``lsm.erasure``).
 """
 
 from __future__ import annotations

@@ -16,8 +16,8 @@ from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.hashtable.commit_times import read_lead
 from kvql_server.engines.hashtable.history_archive.reading import Archive
-from kvql_server.engines.hashtable.layers.file import Layer
-from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.engines.hashtable.lsm.file import Layer
+from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.engines.hashtable.resident import Resident
 from kvql_server.engines.hashtable.saving.checkpoint_job import Job
 from kvql_server.engines.hashtable.store import Store

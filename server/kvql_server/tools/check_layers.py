@@ -19,9 +19,8 @@ from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.entries import Entry
-from kvql_server.engines.hashtable.layers import writer
-from kvql_server.engines.hashtable.layers.draft import Draft
-from kvql_server.engines.hashtable.layers.file import (
+from kvql_server.engines.hashtable.lsm import writer
+from kvql_server.engines.hashtable.lsm.file import (
     GONE,
     HEADER_BYTES,
     INDEX,
@@ -34,9 +33,10 @@ from kvql_server.engines.hashtable.layers.file import (
     namespace_of,
     span,
 )
-from kvql_server.engines.hashtable.layers.levels import Slice, slices_of
-from kvql_server.engines.hashtable.layers.output import Output
-from kvql_server.engines.hashtable.layers.stack import PAGE_MAX, Stack, stored_pages, why_not_named
+from kvql_server.engines.hashtable.lsm.level_map_edits import Draft
+from kvql_server.engines.hashtable.lsm.levels import Slice, slices_of
+from kvql_server.engines.hashtable.lsm.output import Output
+from kvql_server.engines.hashtable.lsm.stack import PAGE_MAX, Stack, stored_pages, why_not_named
 from kvql_server.tools.findings import Effect, FileLine, Finding, refusal
 from kvql_server.tools.salvage import PartId, Salvage
 from kvql_server.tools.values import why_no_entries, why_unordered
@@ -165,7 +165,7 @@ class LayersCheck:
                 raise Damaged(layer.path, part.list_at, "the expiry times do not match the blocks")
             if part.columns:
                 try:
-                    from kvql_server.engines.hashtable.layers import columns
+                    from kvql_server.engines.hashtable.lsm import columns
                 except ImportError:  # without numpy, no query reads the columns; their checksums are still verified
                     self._with_unchecked_columns.add(layer)
                     return

@@ -11,7 +11,7 @@ from kvql_server.engines import base
 from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable import recovery
-from kvql_server.engines.hashtable.layers.file import INDEX, Layer
+from kvql_server.engines.hashtable.lsm.file import INDEX, Layer
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools import stored_catalog
 from kvql_server.tools.discard import Discard

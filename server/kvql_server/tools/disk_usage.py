@@ -18,8 +18,8 @@ from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.hashtable.history_archive.reading import Archive
-from kvql_server.engines.hashtable.layers.file import INDEX, namespace_of
-from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.engines.hashtable.lsm.file import INDEX, namespace_of
+from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.tools import stored_catalog

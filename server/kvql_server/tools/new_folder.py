@@ -13,9 +13,9 @@ from kvql_server.engines.definitions import journal_name
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.entries import ChangedEntry, Entry, Meta
-from kvql_server.engines.hashtable.layers.file import NO_PAIRS, Directory, Section
-from kvql_server.engines.hashtable.layers.output import Output
-from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL, Stack
+from kvql_server.engines.hashtable.lsm.file import NO_PAIRS, Directory, Section
+from kvql_server.engines.hashtable.lsm.output import Output
+from kvql_server.engines.hashtable.lsm.stack import BEFORE_ALL, Stack
 
 
 async def write(

@@ -21,8 +21,8 @@ from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import File, Reader
 from kvql_server.engines.disk.manifest import Checkpoint, Manifest, Segment
 from kvql_server.engines.hashtable import checkpoint_file
-from kvql_server.engines.hashtable.layers.file import Layer
-from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.engines.hashtable.lsm.file import Layer
+from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.engines.hashtable.recovery import OURS
 from kvql_server.tools.check_history import HistoryCheck, without_files
 from kvql_server.tools.examine import Examination, examine

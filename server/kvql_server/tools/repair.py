@@ -24,9 +24,9 @@ from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.manifest import Manifest, Segment
 from kvql_server.engines.hashtable import recovery
-from kvql_server.engines.hashtable.layers.file import Layer
-from kvql_server.engines.hashtable.layers.levels import slices_of
-from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.engines.hashtable.lsm.file import Layer
+from kvql_server.engines.hashtable.lsm.levels import slices_of
+from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.request.idempotency import OUTCOME
 from kvql_server.tools import check_history, check_layers, discard_report, salvage_history
 from kvql_server.tools.check_log import LogCheck, SegmentCheck

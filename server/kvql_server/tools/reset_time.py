@@ -27,9 +27,9 @@ from kvql_server.engines.hashtable import assembly, recovery
 from kvql_server.engines.hashtable.commit_times import LEAD_KEY, Lead
 from kvql_server.engines.hashtable.history_archive.keeper import Keeper
 from kvql_server.engines.hashtable.history_archive.reading import Archive
-from kvql_server.engines.hashtable.layers.file import Section
-from kvql_server.engines.hashtable.layers.output import Output
-from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL, Stack
+from kvql_server.engines.hashtable.lsm.file import Section
+from kvql_server.engines.hashtable.lsm.output import Output
+from kvql_server.engines.hashtable.lsm.stack import BEFORE_ALL, Stack
 from kvql_server.engines.hashtable.saving.changes import Changes
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.journal import Journal

@@ -22,9 +22,9 @@ from typing import TypeAlias
 from zlib import crc32
 
 from kvql_server.engines.entries import Entry
-from kvql_server.engines.hashtable.layers.file import GONE, NO_PAIRS, PIECE, Damaged, KeyColumn, Layer, Part, span
-from kvql_server.engines.hashtable.layers.levels import Level, Slice
-from kvql_server.engines.hashtable.layers.stack import PAGE_MAX, Stack
+from kvql_server.engines.hashtable.lsm.file import GONE, NO_PAIRS, PIECE, Damaged, KeyColumn, Layer, Part, span
+from kvql_server.engines.hashtable.lsm.levels import Level, Slice
+from kvql_server.engines.hashtable.lsm.stack import PAGE_MAX, Stack
 
 PartId: TypeAlias = tuple[str, int]
 """The name of a layer, and the offset of a part in it."""

@@ -14,7 +14,7 @@ from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.erasures import Erasure, Erasures
 from kvql_server.engines.hashtable import recovery
-from kvql_server.engines.hashtable.layers.stack import look_up
+from kvql_server.engines.hashtable.lsm.stack import look_up
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.journal_records import Step
 from kvql_server.tools import stored_catalog

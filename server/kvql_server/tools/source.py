@@ -27,7 +27,7 @@ from kvql_server.engines.disk.manifest import Manifest, Segment
 from kvql_server.engines.disk.record import SEGMENT_HEADER_BYTES
 from kvql_server.engines.hashtable.history_archive import MAGIC
 from kvql_server.engines.hashtable.history_archive.volume import Volume
-from kvql_server.engines.hashtable.layers.file import Damaged
+from kvql_server.engines.hashtable.lsm.file import Damaged
 from kvql_server.engines.hashtable.recovery import not_a_crash
 from kvql_server.tools.sequence import Sequence
 from kvql_server.tools.status import read_manifest

@@ -34,8 +34,8 @@ from kvql_server.engines.disk.held_files import HeldFile
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.entries import Entry
 from kvql_server.engines.hashtable.history_archive.volume import Volume
-from kvql_server.engines.hashtable.layers import writer
-from kvql_server.engines.hashtable.layers.file import (
+from kvql_server.engines.hashtable.lsm import writer
+from kvql_server.engines.hashtable.lsm.file import (
     HEADER_BYTES,
     INDEX,
     NO_PAIRS,
@@ -55,7 +55,7 @@ from kvql_server.engines.hashtable.layers.file import (
     checksum,
     decode_pairs,
 )
-from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL, Stack
+from kvql_server.engines.hashtable.lsm.stack import BEFORE_ALL, Stack
 from kvql_server.sql.history.erased import LAST_PURGE
 
 _AFTER_ALL_KEYS: Final = chr(0x10FFFF) * 1025

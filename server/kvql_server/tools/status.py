@@ -13,7 +13,7 @@ from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import Reader, missing
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable import checkpoint_file
-from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.engines.hashtable.saving.room import ERASURE_WAITS
 from kvql_server.system import backup_reports
 from kvql_server.tools import disk_usage

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from kvql_server.catalog.records import DROPPED, NAMESPACE, Dropped, Namespace, decode, decode_entry
 from kvql_server.engines.base import MEMBERS, READS, SYSTEM_NAMESPACE, Entry
-from kvql_server.engines.hashtable.layers.stack import PAGE_MAX
+from kvql_server.engines.hashtable.lsm.stack import PAGE_MAX
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.hashtable.table import ALWAYS
 

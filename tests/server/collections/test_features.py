@@ -24,7 +24,7 @@ from kvql.errors import Error
 from tests.folders import as_server
 from tests.hash_tables import commit
 from tests.server.collections.rig import Rig
-from tests.server.engines.hashtable.layers.test_served import rest
+from tests.server.engines.hashtable.lsm.test_served import rest
 from tests.server.engines.mongodb.fake import Connection, FakeMongo, Faults
 from tests.server.frontends.redis.conftest import door as door
 from tests.server.frontends.redis.wire import Door, request

@@ -8,8 +8,8 @@ import sys
 import pytest
 
 import kvql
-from tests.server.engines.hashtable.layers import small_disk
-from tests.server.engines.hashtable.layers.small_disk import SmallDisk
+from tests.server.engines.hashtable.lsm import small_disk
+from tests.server.engines.hashtable.lsm.small_disk import SmallDisk
 from tests.servers import Server, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("without_syncs")]

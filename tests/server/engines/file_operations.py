@@ -22,7 +22,7 @@ from kvql_server.engines.base import Clear, Put, PutRun, Transaction, at_once
 from kvql_server.engines.bulk import Bulk, SortedWrites
 from kvql_server.engines.disk.log import Log
 from kvql_server.engines.disk.os_files import OsFile, OsFiles
-from kvql_server.engines.hashtable.layers import output
+from kvql_server.engines.hashtable.lsm import output
 from kvql_server.engines.threads import Threads
 from kvql_server.engines.write_columns import WriteColumns
 from kvql_server.system.clock import ManualClock

@@ -21,8 +21,8 @@ from kvql_server.engines.base import Put
 from kvql_server.engines.disk import record
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable import checkpoint_file as checkpoint
-from kvql_server.engines.hashtable.layers.file import Header, Layer
-from kvql_server.engines.hashtable.layers.writer import Writer
+from kvql_server.engines.hashtable.lsm.file import Header, Layer
+from kvql_server.engines.hashtable.lsm.writer import Writer
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import NoStore, examine
 from kvql_server.tools.findings import Effect

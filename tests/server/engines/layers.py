@@ -10,8 +10,7 @@ import pytest
 from kvql_server.engines import write_blocks
 from kvql_server.engines.hashtable import HashTableEngine, assembly, bulk_history_blocks
 from kvql_server.engines.hashtable.history_archive import draft, encoding, searching
-from kvql_server.engines.hashtable.layers import draft as map_draft
-from kvql_server.engines.hashtable.layers import merging, output, writer
+from kvql_server.engines.hashtable.lsm import level_map_edits, merging, output, writer
 from kvql_server.system.budget import BUDGET_VARIABLE
 
 from tests.folders import add_layer
@@ -31,7 +30,7 @@ def tiny_layers(patch: pytest.MonkeyPatch, pairs: int = 8, budget: int = 0) -> N
     patch.setattr(merging, "PAGE_PAIRS", pairs // 2)
     patch.setattr(merging, "STEP_KEYS", 6 * pairs)
     patch.setattr(output, "FILE_BYTES", 500 * pairs)
-    patch.setattr(map_draft, "GAP_KEYS", 2)
+    patch.setattr(level_map_edits, "GAP_KEYS", 2)
 
 
 def restless(engine: Any) -> Any:

@@ -27,8 +27,8 @@ from kvql_server.engines.base import Put, Transaction
 from kvql_server.engines.disk import log
 from kvql_server.engines.disk.log import SyncMode
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.hashtable.layers import merging
-from kvql_server.engines.hashtable.layers.file import HEADER_BYTES
+from kvql_server.engines.hashtable.lsm import merging
+from kvql_server.engines.hashtable.lsm.file import HEADER_BYTES
 from kvql_server.system.clock import ManualClock
 
 from tests.folders import Opener, add_layer

@@ -17,10 +17,10 @@ from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import write_all
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable import recovery
-from kvql_server.engines.hashtable.layers import writer
-from kvql_server.engines.hashtable.layers.file import Damaged
-from kvql_server.engines.hashtable.layers.levels import slices_of
-from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.engines.hashtable.lsm import writer
+from kvql_server.engines.hashtable.lsm.file import Damaged
+from kvql_server.engines.hashtable.lsm.levels import slices_of
+from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools import commands, copying, discard, repair
 from kvql_server.tools.examine import examine

@@ -12,8 +12,8 @@ from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import write_all
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable import recovery
-from kvql_server.engines.hashtable.layers import output
-from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.engines.hashtable.lsm import output
+from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools import commands, repair, stored_catalog
 from kvql_server.tools.examine import examine

@@ -7,7 +7,7 @@ import pytest
 from kvql_server.engines import write_blocks
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable.frame_cache import Frames
-from kvql_server.engines.hashtable.layers import bulk, columns, writer
+from kvql_server.engines.hashtable.lsm import bulk, columns, writer
 from kvql_server.engines.json_field_columns import changed_members
 from kvql_server.request.context import Call
 from kvql_server.statements.write.assignments import Assignments

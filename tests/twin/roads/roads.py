@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from kvql_server.engines.hashtable.frame_cache import Frames
-from kvql_server.engines.hashtable.layers import bulk_indexes, outlines
+from kvql_server.engines.hashtable.lsm import bulk_indexes, index_size_estimates
 from kvql_server.executor.prepared import bound_statements, cache_lookup, fast_path, fast_requests, in_transaction
 from kvql_server.executor.transactions import groups
 from kvql_server.frontends.grpc.prepared import SessionStatements
@@ -212,7 +212,7 @@ _WITH_INDEXES = (
     replace(
         _BY_MEMBERS,
         name="members, in layers",
-        proofs=((members, "_complete"), (bulk_indexes, "_without"), (outlines, "_outline_of")),
+        proofs=((members, "_complete"), (bulk_indexes, "_without"), (index_size_estimates, "_outline_of")),
         changes=_SPILLED_WRITES,
         in_folder=True,
         restarts=True,

@@ -20,9 +20,9 @@ freed after the last such snapshot.
 
 Beside the tables, ``order`` sorts their keys, ``expiry`` has the pairs that will expire, and ``commit_applier`` the
 part of a large commit (``large_commits``) that is not applied yet. ``resident`` decides which pairs stay in memory; the
-others are in ``layers``. ``snapshots`` reads the newest state, ``past`` an earlier one, and ``history`` all that the
-``history_archive`` keeps. ``checkpoint_file``, ``checkpoint_history`` and ``checkpoint_columns`` define the bytes of a
-checkpoint, and ``bulk_history_blocks`` encodes the history of a bulk commit.
+others are in the layers (``lsm``). ``snapshots`` reads the newest state, ``past`` an earlier one, and ``history`` all
+that the ``history_archive`` keeps. ``checkpoint_file``, ``checkpoint_history`` and ``checkpoint_columns`` define the
+bytes of a checkpoint, and ``bulk_history_blocks`` encodes the history of a bulk commit.
 """
 
 from kvql_server.engines.hashtable.engine import HashTableEngine

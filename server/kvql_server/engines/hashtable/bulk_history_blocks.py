@@ -1,7 +1,7 @@
 """Encode the history of a bulk commit as blocks for the archive, before its revision and time are known.
 
-``layers.sealing`` makes these blocks while a transaction writes, and ``history_archive.encoding`` joins them into
-volumes when it commits. ``docs/internals/format/history.md`` describes the bytes.
+``lsm.sealing`` makes these blocks while a transaction writes, and ``history_archive.encoding`` joins them into volumes
+when it commits. ``docs/internals/format/history.md`` describes the bytes.
 """
 
 from __future__ import annotations

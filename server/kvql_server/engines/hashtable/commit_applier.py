@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Put
 from kvql_server.engines.entries import Entry, Meta, Tombstone
-from kvql_server.engines.hashtable.layers.file import Damaged
+from kvql_server.engines.hashtable.lsm.file import Damaged
 from kvql_server.engines.hashtable.table import Table, Unapplied
 from kvql_server.engines.journal_records import Pending, Step
 

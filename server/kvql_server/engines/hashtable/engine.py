@@ -274,7 +274,7 @@ class HashTableEngine:
         return host is not None and host.is_alone(own_snapshots)
 
     def sealer(self, namespace: str) -> Sealer:
-        from kvql_server.engines.hashtable.layers import sealing
+        from kvql_server.engines.hashtable.lsm import sealing
 
         return sealing.Sealer(self._store, namespace)
 

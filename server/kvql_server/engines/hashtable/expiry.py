@@ -14,8 +14,8 @@ from kvql_server.engines import base
 from kvql_server.engines.entries import Entry
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.layers.file import Expiry
-    from kvql_server.engines.hashtable.layers.stack import StoredExpiry
+    from kvql_server.engines.hashtable.lsm.file import Expiry
+    from kvql_server.engines.hashtable.lsm.stack import StoredExpiry
 
 BUCKET_SHIFT: Final = 17
 """A bucket covers 2 to the power of this number of microseconds, which is about 131 milliseconds."""

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from kvql_server.engines import base
 from kvql_server.engines.entries import Tombstone
-from kvql_server.engines.hashtable.layers.stored_index import StoredEntries
+from kvql_server.engines.hashtable.lsm.stored_index import StoredEntries
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.hashtable.table import Table
 from kvql_server.engines.index_entries import Index, Search, entries_of

@@ -89,7 +89,7 @@ def _frame_maker() -> Callable[[Table], Frame] | None:
 def _import() -> None:
     try:
         from kvql_server.engines.column_cache.frame import Frame
-        from kvql_server.engines.hashtable.layers.columns import frame_of
+        from kvql_server.engines.hashtable.lsm.columns import frame_of
 
         for name in _Import.others:
             import_module(name)

@@ -9,7 +9,7 @@ from kvql_server.engines.entries import Entry, Tombstone
 from kvql_server.engines.hashtable.table import ALWAYS, REVISION_MAX, Table
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.layers.file import Run
+    from kvql_server.engines.hashtable.lsm.file import Run
     from kvql_server.engines.hashtable.store import Store
     from kvql_server.engines.index_entries import Index
     from kvql_server.engines.indexes import Fetch

@@ -25,7 +25,7 @@ from kvql_server.engines.disk.manifest import Manifest, Segment
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.history_archive.reading import Archive
-from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.engines.hashtable.resident import Resident
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.system.logs import logger

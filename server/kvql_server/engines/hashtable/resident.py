@@ -30,10 +30,10 @@ from kvql_server.engines import base, python_gc_tuning
 from kvql_server.engines.definitions import table_name
 from kvql_server.engines.entries import Entry, Tombstone, part
 from kvql_server.engines.hashtable.checkpoint_history import linked
-from kvql_server.engines.hashtable.layers.file import GONE, Damaged
-from kvql_server.engines.hashtable.layers.outlines import Outlines
-from kvql_server.engines.hashtable.layers.stack import LayerPairs, Stack, StoredExpiry
-from kvql_server.engines.hashtable.layers.stored_index import IndexLoad, StoredEntries, entries_for, section_name
+from kvql_server.engines.hashtable.lsm.file import GONE, Damaged
+from kvql_server.engines.hashtable.lsm.index_size_estimates import Outlines
+from kvql_server.engines.hashtable.lsm.stack import LayerPairs, Stack, StoredExpiry
+from kvql_server.engines.hashtable.lsm.stored_index import IndexLoad, StoredEntries, entries_for, section_name
 from kvql_server.engines.hashtable.order import KeyOrder
 from kvql_server.engines.hashtable.table import Table, TableLoad
 from kvql_server.engines.index_entries import Index

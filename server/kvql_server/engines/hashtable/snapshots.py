@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from kvql_server.engines import base
 from kvql_server.engines.base import Order, Page
 from kvql_server.engines.entries import Entry, Tombstone, part, visible
-from kvql_server.engines.hashtable.layers.stored_index import StoredEntries
+from kvql_server.engines.hashtable.lsm.stored_index import StoredEntries
 from kvql_server.engines.hashtable.synchronous_reads import Direct
 from kvql_server.engines.hashtable.table import ALWAYS, LARGE_READ, REVISION_MAX, Table, seen
 from kvql_server.engines.index_entries import Found, Search

@@ -24,8 +24,8 @@ from kvql_server.engines.hashtable.expiry import ExpiryWheel
 from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.history_archive.reading import Archive
 from kvql_server.engines.hashtable.indexed_pairs import IndexedPairs
-from kvql_server.engines.hashtable.layers.file import Damaged, Expiry
-from kvql_server.engines.hashtable.layers.stack import LOOK_UP_PAIRS, LayerPairs
+from kvql_server.engines.hashtable.lsm.file import Damaged, Expiry
+from kvql_server.engines.hashtable.lsm.stack import LOOK_UP_PAIRS, LayerPairs
 from kvql_server.engines.hashtable.resident import Resident
 from kvql_server.engines.hashtable.snapshots import Readers, Snapshot
 from kvql_server.engines.hashtable.table import ALWAYS, LARGE_READ, Table

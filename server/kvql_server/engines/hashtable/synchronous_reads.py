@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from kvql_server.engines.base import Guard, Order
 from kvql_server.engines.entries import Entry, visible
 from kvql_server.engines.errors import Unusual
-from kvql_server.engines.hashtable.layers.file import GONE
+from kvql_server.engines.hashtable.lsm.file import GONE
 from kvql_server.engines.hashtable.table import LARGE_READ, Table
 from kvql_server.engines.index_entries import Found, Search
 from kvql_server.engines.threads import FEW_KEYS

@@ -15,9 +15,9 @@ from kvql.values import Json
 from kvql_server.engines import python_gc_tuning
 from kvql_server.engines.base import READS, Order, Page, Write
 from kvql_server.engines.entries import Entry, Meta, Tombstone, part, visible
-from kvql_server.engines.hashtable.layers.file import GONE, Damaged, Run
-from kvql_server.engines.hashtable.layers.levels import Levels
-from kvql_server.engines.hashtable.layers.stack import (
+from kvql_server.engines.hashtable.lsm.file import GONE, Damaged, Run
+from kvql_server.engines.hashtable.lsm.levels import Levels
+from kvql_server.engines.hashtable.lsm.stack import (
     LayerPairs,
     Source,
     merged,

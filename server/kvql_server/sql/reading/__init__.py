@@ -7,7 +7,7 @@ layers.
 
 1. ``sql.reading.index_choice`` finds the index that has the fewest pairs for the condition. Many pairs are read faster
    by columns. An index in layers estimates this from the first entries of its blocks, which a server keeps in memory
-   (``layers.outlines``). If the search finds far more, the scan changes to columns.
+   (``lsm.index_size_estimates``). If the search finds far more, the scan changes to columns.
 2. ``transaction.index_use`` gets the keys from ``engines.index_entries``, and adds a guard for the terms that it has
    read.
 3. ``sql.reading.indexed`` reads these pairs from the snapshot of the transaction. The condition is then checked as in a

@@ -12,6 +12,6 @@ may have had other rows before and since, and these keep their history.
 4. The commit has a mark for each key (``engines.erasures``). ``executor.commands.purging`` then waits for the files.
 
 In the engine, ``journal_erasing`` takes the marked states out of the journal, and ``history_archive.hiding`` out of all
-reads of the archive. The next save rewrites the volumes that contain them. ``layers.purging`` makes the layers with the
+reads of the archive. The next save rewrites the volumes that contain them. ``lsm.purging`` makes the layers with the
 keys overdue, and erasure rewrites these (ADR 61).
 """

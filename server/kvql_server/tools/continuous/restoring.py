@@ -16,7 +16,7 @@ from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.file_snapshot import View
 from kvql_server.engines.disk.files import File, write_all
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
-from kvql_server.engines.hashtable.layers.file import Pieces
+from kvql_server.engines.hashtable.lsm.file import Pieces
 from kvql_server.tools.continuous import lines, signs
 from kvql_server.tools.continuous.choosing import Choice, Chooser, Moment
 from kvql_server.tools.continuous.destination import Destination

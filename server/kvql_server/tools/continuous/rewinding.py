@@ -24,7 +24,7 @@ from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.history_archive import MAGIC
 from kvql_server.engines.hashtable.history_archive.draft import VOLUME_BYTES, Binder
 from kvql_server.engines.hashtable.history_archive.volume import Volume, read_bytes
-from kvql_server.engines.hashtable.layers.file import Layer
+from kvql_server.engines.hashtable.lsm.file import Layer
 from kvql_server.system.clock import ManualClock, SystemClock
 from kvql_server.system.os_calls import native
 from kvql_server.tools.continuous.choosing import Choice

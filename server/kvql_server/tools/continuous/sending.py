@@ -21,7 +21,7 @@ from kvql_server.engines.disk.files import File, Reader
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.disk.record import SEGMENT_HEADER_BYTES
 from kvql_server.engines.hashtable import checkpoint_file
-from kvql_server.engines.hashtable.layers.file import HEADER_BYTES, PIECE, Layer
+from kvql_server.engines.hashtable.lsm.file import HEADER_BYTES, PIECE, Layer
 from kvql_server.tools.check_history import without_files
 from kvql_server.tools.continuous import lines, log_ends, marks, signs
 from kvql_server.tools.continuous.admission import admit

@@ -24,7 +24,7 @@ from tests.folders import Opener, add_layer, as_program
 from tests.hash_tables import commit, step
 from tests.openers import both_ways
 from tests.repetitions import enough
-from tests.server.engines.hashtable.layers.small_disk import SmallDisk
+from tests.server.engines.hashtable.lsm.small_disk import SmallDisk
 from tests.server.engines.history_conformance import changes_of, commits_of, difference, history_of, state_at
 from tests.server.engines.layers import tiny_layers
 

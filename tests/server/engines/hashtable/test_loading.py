@@ -7,8 +7,8 @@ import sys
 import pytest
 from kvql_server.engines.hashtable import resident
 from kvql_server.engines.hashtable.frame_cache import Frames
-from kvql_server.engines.hashtable.layers import stored_index
-from kvql_server.engines.hashtable.layers.file import Pieces
+from kvql_server.engines.hashtable.lsm import stored_index
+from kvql_server.engines.hashtable.lsm.file import Pieces
 from kvql_server.frontends import local
 
 import kvql

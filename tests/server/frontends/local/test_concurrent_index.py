@@ -19,8 +19,8 @@ from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.disk.staged_files import StagedFiles
 from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.indexed_pairs import IndexedPairs
-from kvql_server.engines.hashtable.layers import index_build, sorting
-from kvql_server.engines.hashtable.layers.index_build import Pass
+from kvql_server.engines.hashtable.lsm import index_build, sorting
+from kvql_server.engines.hashtable.lsm.index_build import Pass
 from kvql_server.engines.hashtable.sharing import following
 from kvql_server.engines.hashtable.upkeep import indexes
 from kvql_server.frontends.local.write_turn import WriteTurn
@@ -29,7 +29,7 @@ from kvql_server.tools.commands import verify
 
 import kvql
 from tests.repetitions import enough
-from tests.server.engines.hashtable.layers.test_stored_indexes import in_files, stack_of
+from tests.server.engines.hashtable.lsm.test_stored_indexes import in_files, stack_of
 
 pytestmark = pytest.mark.long
 

@@ -11,7 +11,7 @@ from kvql_server.engines.disk.os_files import OsFile
 from kvql_server.executor.prepared.fast_path import FastPath
 
 import kvql
-from tests.server.engines.hashtable.layers.small_disk import SmallDisk
+from tests.server.engines.hashtable.lsm.small_disk import SmallDisk
 
 posix_only = pytest.mark.skipif(sys.platform == "win32", reason="Windows can't remove an open file")
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from kvql_server.engines.errors import NotLoaded
 from kvql_server.engines.hashtable import frame_cache
-from kvql_server.engines.hashtable.layers.file import Pieces
+from kvql_server.engines.hashtable.lsm.file import Pieces
 from kvql_server.engines.index_entries import Search
 from kvql_server.engines.indexes import Indexes
 from kvql_server.engines.sorted_texts import SortedTexts

@@ -12,14 +12,14 @@ from pathlib import Path
 
 import pytest
 from kvql_server.engines.hashtable.history_archive import draft
-from kvql_server.engines.hashtable.layers import output
+from kvql_server.engines.hashtable.lsm import output
 
 import kvql
 from tests.folders import add_layer, as_server, with_checkpoints
 from tests.server.engines.fake_disk import Disk
-from tests.server.engines.hashtable.layers import test_layers
-from tests.server.engines.hashtable.layers.small_disk import SmallDisk
-from tests.server.engines.hashtable.layers.test_room import make_old
+from tests.server.engines.hashtable.lsm import test_layers
+from tests.server.engines.hashtable.lsm.small_disk import SmallDisk
+from tests.server.engines.hashtable.lsm.test_room import make_old
 from tests.server.statements.purging.stores import OnDisk, Store, holders, on_disk, verify
 from tests.spilling import spill_early
 

@@ -9,7 +9,7 @@ from decimal import Decimal
 
 import pytest
 from kvql_server.engines.disk.os_files import OsReader
-from kvql_server.engines.hashtable.layers import stack, writer
+from kvql_server.engines.hashtable.lsm import stack, writer
 from kvql_server.statements.write import assignments
 from kvql_server.tools.examine import examine
 
@@ -233,7 +233,7 @@ def test_a_full_disk_fails_only_the_statement(con, commits, tmp_path, monkeypatc
 
     written = []
     with monkeypatch.context() as patch:
-        patch.setattr("kvql_server.engines.hashtable.layers.bulk.BulkLayer.finish", full)
+        patch.setattr("kvql_server.engines.hashtable.lsm.bulk.BulkLayer.finish", full)
         assert con.execute("UPDATE t SET n = 1").rowcount == COUNT  # it fits into the log
         patch.setattr("kvql_server.transaction.write_set.WriteSet.take_back", lambda _: False)
         assert outcome(con, "UPDATE t SET g = 1") == "53100"

@@ -22,8 +22,8 @@ from kvql_server.engines.disk.manifest import History
 from kvql_server.engines.entries import Entry, Meta
 from kvql_server.engines.hashtable.history_archive.draft import VOLUME_BYTES, Binder
 from kvql_server.engines.hashtable.history_archive.volume import Volume
-from kvql_server.engines.hashtable.layers.sorting import Sorter
-from kvql_server.engines.hashtable.layers.stack import Stack, stored_pages
+from kvql_server.engines.hashtable.lsm.sorting import Sorter
+from kvql_server.engines.hashtable.lsm.stack import Stack, stored_pages
 from kvql_server.engines.journal_records import LATER, Step
 from kvql_server.system.temporary import Quota, TemporaryFile
 

@@ -19,7 +19,7 @@ from kvql_server.engines.disk.log import FULL
 from kvql_server.engines.hashtable.bulk_history_blocks import StepBlock
 from kvql_server.engines.hashtable.history_archive import FLOOR_BYTES, MAGIC
 from kvql_server.engines.hashtable.history_archive.encoding import BulkVolume, encode, sizes_of
-from kvql_server.engines.hashtable.layers.file import Damaged
+from kvql_server.engines.hashtable.lsm.file import Damaged
 from kvql_server.engines.journal_records import Step
 
 if TYPE_CHECKING:

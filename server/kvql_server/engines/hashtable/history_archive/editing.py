@@ -29,7 +29,7 @@ from kvql_server.engines.hashtable.history_archive.draft import (
     Draft,
 )
 from kvql_server.engines.hashtable.history_archive.volume import GivenUp, read_bytes
-from kvql_server.engines.hashtable.layers.file import Damaged
+from kvql_server.engines.hashtable.lsm.file import Damaged
 from kvql_server.engines.journal_records import Record, Step, steps_in
 from kvql_server.engines.row_layouts import Scrub
 from kvql_server.system.logs import logger

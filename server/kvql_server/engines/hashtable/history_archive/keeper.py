@@ -17,7 +17,7 @@ from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.manifest import History
 from kvql_server.engines.hashtable.history_archive.space import Space
-from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import Record
 from kvql_server.system.logs import logger

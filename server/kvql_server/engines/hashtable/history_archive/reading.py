@@ -18,14 +18,14 @@ from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.disk.manifest import History
 from kvql_server.engines.hashtable.history_archive import MAGIC
-from kvql_server.engines.hashtable.layers.file import Damaged
+from kvql_server.engines.hashtable.lsm.file import Damaged
 
 if TYPE_CHECKING:
     from kvql_server.engines.erasures import Erasures
     from kvql_server.engines.hashtable.history_archive.conversion import OldHistory
     from kvql_server.engines.hashtable.history_archive.searching import Volumes
     from kvql_server.engines.hashtable.history_archive.volume import Volume
-    from kvql_server.engines.hashtable.layers.stack import Stack
+    from kvql_server.engines.hashtable.lsm.stack import Stack
 
 T = TypeVar("T")
 

@@ -18,7 +18,7 @@ from kvql_server.engines.base import Order, Page, Summary
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.manifest import History
 from kvql_server.engines.hashtable.history_archive.volume import Volume, among
-from kvql_server.engines.hashtable.layers.file import span
+from kvql_server.engines.hashtable.lsm.file import span
 from kvql_server.engines.journal_records import NO_STATE, Step, page_of, replacing
 
 if TYPE_CHECKING:

@@ -26,7 +26,7 @@ from kvql_server.engines.entries import Meta
 from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, decode_state, decode_states, numbers_of
 from kvql_server.engines.hashtable.checkpoint_history import FactColumn, StateColumns
 from kvql_server.engines.hashtable.history_archive import MAGIC
-from kvql_server.engines.hashtable.layers.file import Damaged, span
+from kvql_server.engines.hashtable.lsm.file import Damaged, span
 from kvql_server.engines.journal_records import DELETED, EXPIRED, INSERTED, LATER, NO_STATE, UPDATED, Erased, Step
 from kvql_server.engines.threads import pace
 

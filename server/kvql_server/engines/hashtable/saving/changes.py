@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines import threads
 from kvql_server.engines.entries import Entry, visible
-from kvql_server.engines.hashtable.layers import stored_index
-from kvql_server.engines.hashtable.layers.erasure import unsaved_since
-from kvql_server.engines.hashtable.layers.file import GONE, Directory, Section, Totals
-from kvql_server.engines.hashtable.layers.stack import Stack, without_removed
+from kvql_server.engines.hashtable.lsm import stored_index
+from kvql_server.engines.hashtable.lsm.erasure import unsaved_since
+from kvql_server.engines.hashtable.lsm.file import GONE, Directory, Section, Totals
+from kvql_server.engines.hashtable.lsm.stack import Stack, without_removed
 from kvql_server.engines.hashtable.table import ALWAYS
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.layers.output import Output
+    from kvql_server.engines.hashtable.lsm.output import Output
     from kvql_server.engines.hashtable.store import Store
     from kvql_server.engines.hashtable.table import Table
 

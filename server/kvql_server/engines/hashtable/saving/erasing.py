@@ -1,4 +1,4 @@
-"""Rewrite the files that contain values whose history has ended. ``layers.erasure`` finds them. The rule for locks in
+"""Rewrite the files that contain values whose history has ended. ``lsm.erasure`` finds them. The rule for locks in
 ``saving.layers`` applies."""
 
 from __future__ import annotations
@@ -6,8 +6,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.engines.hashtable.layers.erasure import Deadlines
-from kvql_server.engines.hashtable.layers.file import Damaged
+from kvql_server.engines.hashtable.lsm.erasure import Deadlines
+from kvql_server.engines.hashtable.lsm.file import Damaged
 from kvql_server.engines.hashtable.saving import merges
 
 if TYPE_CHECKING:

@@ -13,8 +13,8 @@ from kvql_server.engines.disk.held_files import HeldFiles
 
 if TYPE_CHECKING:
     from kvql_server.engines.disk import manifest
-    from kvql_server.engines.hashtable.layers.merging import Job
-    from kvql_server.engines.hashtable.layers.stack import Stack
+    from kvql_server.engines.hashtable.lsm.merging import Job
+    from kvql_server.engines.hashtable.lsm.stack import Stack
     from kvql_server.engines.hashtable.saving.merger import Merger
 
 PAUSE_S = 0.004

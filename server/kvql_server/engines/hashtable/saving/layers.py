@@ -21,16 +21,16 @@ from kvql_server.engines.disk.log import ALLOCATE_MIN, FULL
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.history_archive.keeper import Keeper, Unsaved
-from kvql_server.engines.hashtable.layers.levels import spread_blocks
-from kvql_server.engines.hashtable.layers.stack import LOOK_UP_PAIRS, Stack
+from kvql_server.engines.hashtable.lsm.levels import spread_blocks
+from kvql_server.engines.hashtable.lsm.stack import LOOK_UP_PAIRS, Stack
 from kvql_server.engines.hashtable.saving import Attempts, room
 from kvql_server.engines.hashtable.saving.changes import Changes
 from kvql_server.engines.hashtable.wal import WriteAheadLog
 
 if TYPE_CHECKING:
     from kvql_server.engines.bulk import Bulk
-    from kvql_server.engines.hashtable.layers.bulk import BulkLayer
-    from kvql_server.engines.hashtable.layers.file import Layer
+    from kvql_server.engines.hashtable.lsm.bulk import BulkLayer
+    from kvql_server.engines.hashtable.lsm.file import Layer
     from kvql_server.engines.hashtable.saving.gradual import GradualStep
     from kvql_server.engines.hashtable.saving.merger import Merger
 
@@ -234,7 +234,7 @@ class LayerSaver:
 
     def _with_marks(self, new: manifest.Manifest, unsaved: Unsaved) -> manifest.Manifest:
         """Add a map in which the layers with purged rows are overdue. Only the log, which ends now, has their keys."""
-        from kvql_server.engines.hashtable.layers.merging import Job
+        from kvql_server.engines.hashtable.lsm.merging import Job
         from kvql_server.engines.hashtable.saving import copies
 
         copies.remove_broken(self.folder, unsaved.erasures)
@@ -263,7 +263,7 @@ class LayerSaver:
     def bulk_layer(self, bulk: Bulk, time: int = 0) -> BulkLayer:
         """Begin the layers of a bulk commit. All earlier commits must be saved. ``time`` is a result of
         ``wal.commit_time`` from before that save, unless the commit gets its time later."""
-        from kvql_server.engines.hashtable.layers.bulk import BulkLayer
+        from kvql_server.engines.hashtable.lsm.bulk import BulkLayer
 
         about = bulk.transaction
         now = self.wal.clock.now()

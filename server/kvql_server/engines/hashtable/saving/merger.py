@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Final
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import NewFiles
 from kvql_server.engines.disk.folder import Folder
-from kvql_server.engines.hashtable.layers.choosing import TIGHT_SHARE, Choice, step_bytes
-from kvql_server.engines.hashtable.layers.erasure import Deadlines, due_scrubs
-from kvql_server.engines.hashtable.layers.file import Damaged, Layer
-from kvql_server.engines.hashtable.layers.levels import slices_of
-from kvql_server.engines.hashtable.layers.merging import Job, Merge
-from kvql_server.engines.hashtable.layers.output import Output
-from kvql_server.engines.hashtable.layers.stack import LOG, Stack
+from kvql_server.engines.hashtable.lsm.choosing import TIGHT_SHARE, Choice, step_bytes
+from kvql_server.engines.hashtable.lsm.erasure import Deadlines, due_scrubs
+from kvql_server.engines.hashtable.lsm.file import Damaged, Layer
+from kvql_server.engines.hashtable.lsm.levels import slices_of
+from kvql_server.engines.hashtable.lsm.merging import Job, Merge
+from kvql_server.engines.hashtable.lsm.output import Output
+from kvql_server.engines.hashtable.lsm.stack import LOG, Stack
 from kvql_server.engines.hashtable.saving.room import NoRoom, Room
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""Merge layers in steps. ``upkeep.rules`` decides when, and ``layers.choosing`` which layers. The rule for locks in
+"""Merge layers in steps. ``upkeep.rules`` decides when, and ``lsm.choosing`` which layers. The rule for locks in
 ``saving.layers`` applies."""
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from kvql_server.engines.hashtable.saving.room import WORTH_BYTES
 
 if TYPE_CHECKING:
     from kvql_server.engines.disk.manifest import Volume
-    from kvql_server.engines.hashtable.layers.merging import Job
+    from kvql_server.engines.hashtable.lsm.merging import Job
     from kvql_server.engines.hashtable.saving.layers import LayerSaver
 
 MANY_LEVELS: Final = 16

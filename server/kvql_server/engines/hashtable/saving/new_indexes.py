@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from kvql_server.engines.disk import manifest
-from kvql_server.engines.hashtable.layers.draft import Draft
-from kvql_server.engines.hashtable.layers.stack import AT_ONCE, Stack, note_outdated
+from kvql_server.engines.hashtable.lsm.level_map_edits import Draft
+from kvql_server.engines.hashtable.lsm.stack import AT_ONCE, Stack, note_outdated
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.layers.file import Layer
-    from kvql_server.engines.hashtable.layers.index_build import IndexBuild
+    from kvql_server.engines.hashtable.lsm.file import Layer
+    from kvql_server.engines.hashtable.lsm.index_build import IndexBuild
     from kvql_server.engines.hashtable.saving.layers import LayerSaver
 
 

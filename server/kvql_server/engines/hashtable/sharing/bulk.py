@@ -14,7 +14,7 @@ from kvql_server.engines.hashtable.upkeep.bulk import GivenUp
 
 if TYPE_CHECKING:
     from kvql_server.engines.bulk import Bulk, SortedWrites
-    from kvql_server.engines.hashtable.layers.bulk import BulkGuards, BulkLayer
+    from kvql_server.engines.hashtable.lsm.bulk import BulkGuards, BulkLayer
     from kvql_server.engines.hashtable.saving.layers import LayerSaver
     from kvql_server.engines.hashtable.sharing.access import SharedAccess
     from kvql_server.engines.hashtable.sharing.following import Following

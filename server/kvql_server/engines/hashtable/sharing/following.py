@@ -29,7 +29,7 @@ from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.hashtable.wal import WriteAheadLog
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.layers.file import Layer
+    from kvql_server.engines.hashtable.lsm.file import Layer
     from kvql_server.system.clock import Clock
 
 START: Final = record.SEGMENT_HEADER_BYTES

@@ -10,7 +10,7 @@
 Suppose that 3,000 small commits are only in the log, and the writes have paused:
 
 1. The state has ``log.commits == 3000``, and the limit is 2,048. So the job is ``SAVE``.
-2. At a later call the log is short, and the job is ``MERGE``. The runner asks ``layers.choosing`` for layers that are
+2. At a later call the log is short, and the job is ``MERGE``. The runner asks ``lsm.choosing`` for layers that are
    worth merging. If there are none, it does nothing.
 3. When the history of a replaced value has ended, the state has ``is_overdue``. The job is then ``ERASE``.
 

@@ -1,4 +1,4 @@
-"""Commit very many writes as layers, without the log and the tables. ``layers.bulk`` writes the files.
+"""Commit very many writes as layers, without the log and the tables. ``lsm.bulk`` writes the files.
 
 The commit is durable when MANIFEST names its layers (``LayerSaver.switch_to``). Programs and servers take the same
 steps. Their *hosts* differ in how they keep other writers away: ``sharing.bulk`` and ``server_bulk``.
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from kvql_server.engines import base
 from kvql_server.engines.bulk import Bulk, SortedWrites
-from kvql_server.engines.hashtable.layers.bulk import BulkGuards, BulkLayer, failure, system_writes
+from kvql_server.engines.hashtable.lsm.bulk import BulkGuards, BulkLayer, failure, system_writes
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.saving.layers import LayerSaver

@@ -1,6 +1,6 @@
 """Build large indexes on disk, and save them as soon as they are committed.
 
-1. ``layers.index_build`` writes the entries to staged layers in a temporary file. It reads only the store's layers, so
+1. ``lsm.index_build`` writes the entries to staged layers in a temporary file. It reads only the store's layers, so
    other writers can continue. Further passes catch up with them, until few changes are left.
 2. ``pending_index`` lets the transaction use these layers, and checks the last changes for duplicates.
 3. The transaction commits. Only the index's definition goes into the log.
@@ -22,8 +22,8 @@ from kvql import errors
 from kvql.support.stepping import step
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
-from kvql_server.engines.hashtable.layers.index_build import IndexBuild, Pass
-from kvql_server.engines.hashtable.layers.stored_index import section_name
+from kvql_server.engines.hashtable.lsm.index_build import IndexBuild, Pass
+from kvql_server.engines.hashtable.lsm.stored_index import section_name
 from kvql_server.engines.hashtable.saving import new_indexes
 from kvql_server.engines.hashtable.upkeep import observing
 from kvql_server.engines.hashtable.upkeep.pending_index import PendingIndex

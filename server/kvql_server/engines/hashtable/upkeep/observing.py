@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from kvql_server.engines.hashtable.layers import stored_index
+from kvql_server.engines.hashtable.lsm import stored_index
 from kvql_server.engines.hashtable.saving import erasing
 from kvql_server.engines.hashtable.upkeep.rules import LogSize, State
 

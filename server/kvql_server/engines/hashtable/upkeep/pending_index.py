@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvql_server.engines.hashtable.layers import index_build
-from kvql_server.engines.hashtable.layers.stored_index import entries_for
+from kvql_server.engines.hashtable.lsm import index_build
+from kvql_server.engines.hashtable.lsm.stored_index import entries_for
 from kvql_server.engines.hashtable.saving import new_indexes
 from kvql_server.engines.index_entries import Index, is_null, term_of
 

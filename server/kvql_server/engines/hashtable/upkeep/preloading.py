@@ -17,8 +17,8 @@ from functools import partial
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final
 
-from kvql_server.engines.hashtable.layers.file import Damaged
-from kvql_server.engines.hashtable.layers.stored_index import StoredEntries
+from kvql_server.engines.hashtable.lsm.file import Damaged
+from kvql_server.engines.hashtable.lsm.stored_index import StoredEntries
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store

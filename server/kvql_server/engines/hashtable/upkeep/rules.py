@@ -109,7 +109,7 @@ class State(Struct, frozen=True, kw_only=True):
 def next_job(state: State, limits: Limits, after: Job | None = None) -> Job | None:
     """Return the most urgent job that is due. To get the next one, pass the last result as ``after``.
 
-    The loads and merges only permit work: the runner asks ``resident`` or ``layers.choosing`` whether there is any.
+    The loads and merges only permit work: the runner asks ``resident`` or ``lsm.choosing`` whether there is any.
     """
     for job, is_due in _RULES:
         if after is not None and job <= after:

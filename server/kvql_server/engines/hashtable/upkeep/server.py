@@ -16,7 +16,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvql_server.engines import base
-from kvql_server.engines.hashtable.layers import choosing
+from kvql_server.engines.hashtable.lsm import choosing
 from kvql_server.engines.hashtable.saving import erasing, merges
 from kvql_server.engines.hashtable.saving.layers import LayerSaver
 from kvql_server.engines.hashtable.saving.room import WORTH_BYTES

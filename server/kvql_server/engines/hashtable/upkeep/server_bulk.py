@@ -17,8 +17,8 @@ from msgspec.structs import replace
 
 from kvql_server.engines import base
 from kvql_server.engines.bulk import Bulk, SortedWrites
-from kvql_server.engines.hashtable.layers.bulk import BulkGuards, BulkLayer
-from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.engines.hashtable.lsm.bulk import BulkGuards, BulkLayer
+from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.engines.hashtable.saving import merges
 from kvql_server.engines.hashtable.saving.layers import LayerSaver
 from kvql_server.engines.hashtable.upkeep.bulk import GivenUp
