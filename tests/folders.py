@@ -14,7 +14,7 @@ from typing import Any
 from kvql_server.engines.disk import program_lock
 from kvql_server.engines.disk.files import cannot_open
 from kvql_server.engines.hashtable import HashTableEngine, assembly
-from kvql_server.engines.hashtable.saving import merges
+from kvql_server.engines.hashtable.persistence import merges
 from kvql_server.engines.store_lock import Lock
 from kvql_server.engines.threads import Threads
 from kvql_server.system.clock import Clock, SystemClock

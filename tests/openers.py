@@ -7,7 +7,7 @@ from functools import wraps
 from typing import Any, Final
 
 import pytest
-from kvql_server.engines.hashtable.saving.checkpoint_job import Job
+from kvql_server.engines.hashtable.persistence.checkpoint_job import Job
 
 from tests.folders import Opener, as_program, as_server, with_checkpoints
 

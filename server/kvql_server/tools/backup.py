@@ -18,8 +18,8 @@ from kvql_server.engines.hashtable.commit_times import read_lead
 from kvql_server.engines.hashtable.history_archive.reading import Archive
 from kvql_server.engines.hashtable.lsm.file import Layer
 from kvql_server.engines.hashtable.lsm.stack import Stack
+from kvql_server.engines.hashtable.persistence.checkpoint_job import Job
 from kvql_server.engines.hashtable.resident import Resident
-from kvql_server.engines.hashtable.saving.checkpoint_job import Job
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.store_lock import Lock
 from kvql_server.tools.check_history import without_files

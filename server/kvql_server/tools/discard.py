@@ -38,8 +38,8 @@ from kvql_server.engines.hashtable.lsm.output import Output
 from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.engines.hashtable.lsm.stored_index import section_name
 from kvql_server.engines.hashtable.lsm.writer import UNLIMITED
-from kvql_server.engines.hashtable.saving import new_indexes
-from kvql_server.engines.hashtable.saving.changes import Changes
+from kvql_server.engines.hashtable.persistence import new_indexes
+from kvql_server.engines.hashtable.persistence.changes import Changes
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.journal_records import Erased
 from kvql_server.engines.store_lock import Lock

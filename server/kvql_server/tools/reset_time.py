@@ -30,7 +30,7 @@ from kvql_server.engines.hashtable.history_archive.reading import Archive
 from kvql_server.engines.hashtable.lsm.file import Section
 from kvql_server.engines.hashtable.lsm.output import Output
 from kvql_server.engines.hashtable.lsm.stack import BEFORE_ALL, Stack
-from kvql_server.engines.hashtable.saving.changes import Changes
+from kvql_server.engines.hashtable.persistence.changes import Changes
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import steps_in

@@ -14,7 +14,7 @@ from kvql_server.engines.disk.files import Reader, missing
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.lsm.stack import Stack
-from kvql_server.engines.hashtable.saving.room import ERASURE_WAITS
+from kvql_server.engines.hashtable.persistence.room import ERASURE_WAITS
 from kvql_server.system import backup_reports
 from kvql_server.tools import disk_usage
 from kvql_server.tools.examine import NoStore

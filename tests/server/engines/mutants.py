@@ -122,7 +122,7 @@ MUTANTS: Final = (
         "draft.note(layer, name, AT_ONCE)", "pass", "purging",
     ),
     Mutant(
-        "a start does not finish the erasure of rows", "hashtable.saving.erasing", "is_overdue",
+        "a start does not finish the erasure of rows", "hashtable.persistence.erasing", "is_overdue",
         "if saver.is_erasing or saver.keeper.archive.erasures:", "if saver.is_erasing:", "purging",
     ),
     Mutant(
@@ -162,7 +162,7 @@ MUTANTS: Final = (
     Mutant("the checkpoint is not synced", "hashtable.checkpoint_file", "Writer.finish", "self._file.sync()", "pass",
            "etcd"),
     Mutant(
-        "the folder is not synced after the checkpoint's rename", "hashtable.saving.checkpoint_job", "Job.write",
+        "the folder is not synced after the checkpoint's rename", "hashtable.persistence.checkpoint_job", "Job.write",
         "files.rename(beside, path)\n            files.sync_folder(folder.path)",
         "files.rename(beside, path)",
         "etcd",
@@ -173,7 +173,7 @@ MUTANTS: Final = (
         "checkpoint",
     ),
     Mutant(
-        "old files go before MANIFEST is written", "hashtable.saving.checkpoint_job", "Job.write",
+        "old files go before MANIFEST is written", "hashtable.persistence.checkpoint_job", "Job.write",
         "        folder.write(",
         "        for each in before.segments:\n            if each not in kept:\n"
         "                files.remove(os.path.join(folder.path, each.file))\n        files.sync_folder(folder.path)\n"
@@ -181,7 +181,7 @@ MUTANTS: Final = (
         "etcd",
     ),
     Mutant(
-        "MANIFEST is written before the checkpoint", "hashtable.saving.checkpoint_job", "Job.write",
+        "MANIFEST is written before the checkpoint", "hashtable.persistence.checkpoint_job", "Job.write",
         "            written = self._write_file(beside)\n",
         "            folder.write(msgspec.structs.replace(folder.manifest, checkpoint="
         "manifest.Checkpoint(os.path.basename(path), revision), segments=tuple("
@@ -190,13 +190,13 @@ MUTANTS: Final = (
         "etcd",
     ),
     Mutant(
-        "the folder is not synced after old files went", "hashtable.saving.checkpoint_job", "Job.write",
+        "the folder is not synced after old files went", "hashtable.persistence.checkpoint_job", "Job.write",
         "                files.remove(os.path.join(folder.path, name))\n        files.sync_folder(folder.path)",
         "                files.remove(os.path.join(folder.path, name))", "etcd",
         equivalent="what MANIFEST does not name is removed at the next opening, whether or not it came back",
     ),
     Mutant(
-        "a checkpoint is not read back", "hashtable.saving.checkpoint_job", "Job.write",
+        "a checkpoint is not read back", "hashtable.persistence.checkpoint_job", "Job.write",
         "length = checkpoint_file.verify(files, beside)", "length = written",
         "etcd",
     ),
@@ -321,7 +321,7 @@ MUTANTS: Final = (
         "tests",
     ),
     Mutant(
-        "a checkpoint leaves out history", "hashtable.saving.checkpoint_job", "Job._write_history",
+        "a checkpoint leaves out history", "hashtable.persistence.checkpoint_job", "Job._write_history",
         "writer.add_payload(checkpoint_file.HISTORY, payload, steps)", "pass",
         "etcd",
     ),
@@ -368,7 +368,8 @@ MUTANTS: Final = (
         "etcd",
     ),
     Mutant(
-        "a checkpoint leaves out users, namespaces and outcomes", "hashtable.saving.checkpoint_job", "Job.__init__",
+        "a checkpoint leaves out users, namespaces and outcomes", "hashtable.persistence.checkpoint_job",
+        "Job.__init__",
         "sorted(store.tables)", "sorted(name for name in store.tables if name != '$system')",
         "etcd",
     ),
@@ -378,7 +379,7 @@ MUTANTS: Final = (
         "etcd",
     ),
     Mutant(
-        "a checkpoint leaves out what is due", "hashtable.saving.checkpoints", "CheckpointSaver.save",
+        "a checkpoint leaves out what is due", "hashtable.persistence.checkpoints", "CheckpointSaver.save",
         "wal.expire_all(wal.clock.now())", "None", "etcd",
         equivalent="a pair that is due is in the checkpoint too, so its expiry can come after it",
     ),
@@ -406,7 +407,7 @@ MUTANTS: Final = (
         "segment.file.sync()", "pass", "shared",
     ),
     Mutant(
-        "room is made before MANIFEST is durable", "hashtable.saving.room", "remove_unneeded",
+        "room is made before MANIFEST is durable", "hashtable.persistence.room", "remove_unneeded",
         "files.sync_folder(folder)", "pass", "shared",
     ),
     Mutant(
@@ -433,16 +434,17 @@ MUTANTS: Final = (
            "self.flush()", "layers"),
     Mutant("the name of a layer is not synced", "hashtable.lsm.output", "Output.finish",
            "self._files.sync_folder(self._folder)", "pass", "layers"),
-    Mutant("the removal of merged layers is not synced", "hashtable.saving.layers", "LayerSaver.remove_unlisted",
+    Mutant("the removal of merged layers is not synced", "hashtable.persistence.layers", "LayerSaver.remove_unlisted",
            "folder.files.sync_folder(folder.path)", "pass", "layers"),
-    Mutant("merged layers go before MANIFEST is written", "hashtable.saving.layers", "LayerSaver.publish",
+    Mutant("merged layers go before MANIFEST is written", "hashtable.persistence.layers", "LayerSaver.publish",
            "folder.write(new)", "folder.manifest = new; self.remove_unlisted(keeps_log=False); folder.write(new)",
            "layers"),
-    Mutant("a layer forgets TRUNCATE", "hashtable.saving.changes", "_TableChanges.__init__", "or table.born > after",
+    Mutant("a layer forgets TRUNCATE", "hashtable.persistence.changes", "_TableChanges.__init__",
+           "or table.born > after",
            "", "layers"),
-    Mutant("a save has commits that came while it was written", "hashtable.saving.changes", "_TableChanges._pages",
+    Mutant("a save has commits that came while it was written", "hashtable.persistence.changes", "_TableChanges._pages",
            "table.changed > revision", "0", "served"),
-    Mutant("a layer lacks the new keys of a load", "hashtable.saving.changes", "_TableChanges.write",
+    Mutant("a layer lacks the new keys of a load", "hashtable.persistence.changes", "_TableChanges.write",
            "for run in self._runs:", "for run in ():", "layers"),
     Mutant("a pair of a layer never expires", "hashtable.lsm.writer", "_OpenPart.add", "if may_expire:", "if 0:",
            "layers"),
@@ -462,13 +464,13 @@ MUTANTS: Final = (
     Mutant("a save leaves out history", "hashtable.history_archive.editing", "Edit._steps_of", "yield record", "pass"),
     Mutant("with each save history begins anew", "hashtable.history_archive.keeper", "Keeper.unsaved",
            "if journal.keep_us:", "if 0:"),
-    Mutant("a layer leaves out users, namespaces and outcomes", "hashtable.saving.changes", "Changes.__init__",
+    Mutant("a layer leaves out users, namespaces and outcomes", "hashtable.persistence.changes", "Changes.__init__",
            "if table.is_needed", "if table.is_needed and table._table.name != '$system'"),
-    Mutant("a layer leaves out removals", "hashtable.saving.changes", "_TableChanges.write",
+    Mutant("a layer leaves out removals", "hashtable.persistence.changes", "_TableChanges.write",
            "if section.is_whole else", "if True else", "layers"),
-    Mutant("a save drops the log file that is in use", "hashtable.saving.layers", "LayerSaver._save_changes",
+    Mutant("a save drops the log file that is in use", "hashtable.persistence.layers", "LayerSaver._save_changes",
            "segment.number >= current", "segment.number > current"),
-    Mutant("a server saves commits that the log does not have on the disk", "hashtable.saving.layers",
+    Mutant("a server saves commits that the log does not have on the disk", "hashtable.persistence.layers",
            "LayerSaver._rotate_and_take", "self.wal.rotate(self._take_changes)", "self._take_changes()", "interval"),
     # ── merging layers ────────────────────────────────────────────────────────────────────────────────────────────
     Mutant("a merge of volumes leaves out history", "hashtable.history_archive.editing", "Edit.save",

@@ -25,9 +25,9 @@ from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.engine import HashTableEngine
 from kvql_server.engines.hashtable.follower import Follower
 from kvql_server.engines.hashtable.history_archive.space import give_way_to_opening
+from kvql_server.engines.hashtable.persistence import room
+from kvql_server.engines.hashtable.persistence.layers import LayerSaver
 from kvql_server.engines.hashtable.resident import default_budget
-from kvql_server.engines.hashtable.saving import room
-from kvql_server.engines.hashtable.saving.layers import LayerSaver
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.hashtable.wal import WriteAheadLog
 from kvql_server.engines.store_lock import Lock
@@ -104,7 +104,7 @@ def with_checkpoints(
 ) -> HashTableEngine:
     """Do the same for a store with all pairs in memory, as in etcd. A ``follower`` has read the store already, and has
     its files."""
-    from kvql_server.engines.hashtable.saving.checkpoints import CheckpointSaver
+    from kvql_server.engines.hashtable.persistence.checkpoints import CheckpointSaver
     from kvql_server.engines.hashtable.upkeep.checkpoints import CheckpointRunner
 
     def assemble(wal: WriteAheadLog) -> HashTableEngine:

@@ -14,7 +14,7 @@ from kvql_server.engines.base import CommitOutcome
 from kvql_server.engines.definitions import journal_name
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import MeasuredFiles
-from kvql_server.engines.hashtable.saving.room import WORTH_BYTES
+from kvql_server.engines.hashtable.persistence.room import WORTH_BYTES
 from kvql_server.model.statement_lines import without_facts
 from kvql_server.system.cached import cached
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from kvql_server.engines.bulk import Bulk, Sealer
     from kvql_server.engines.hashtable.fetching import Fetcher
     from kvql_server.engines.hashtable.history_meter import HistoryMeter
-    from kvql_server.engines.hashtable.saving import Saver
+    from kvql_server.engines.hashtable.persistence import Saver
     from kvql_server.engines.hashtable.sharing.writers import Sharing
     from kvql_server.engines.hashtable.synchronous_reads import Direct
     from kvql_server.engines.hashtable.upkeep import Runner
@@ -370,9 +370,9 @@ class HashTableEngine:
         await self.runner.erase_rows(pause)
 
     def repair_copies(self) -> list[str]:
-        from kvql_server.engines.hashtable.saving import copies
+        from kvql_server.engines.hashtable.persistence import damaged_file_copies
 
-        return [] if self._saver is None else copies.of_repairs(self._folder)
+        return [] if self._saver is None else damaged_file_copies.of_repairs(self._folder)
 
     # ── figures ───────────────────────────────────────────────────────────────────────────────────────────────
 

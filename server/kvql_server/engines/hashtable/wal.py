@@ -11,8 +11,8 @@ Suppose that the store is at revision 7, and a commit puts ``a``:
    ``Log.flush`` then writes the queue and calls ``fdatasync``, once for all commits that wait. **When that call
    returns, the commit is durable.**
 
-After a crash, ``recovery`` applies the records again. ``saving`` keeps the log short. Only a bulk commit has no record:
-see ``upkeep.bulk``.
+After a crash, ``recovery`` applies the records again. ``persistence`` keeps the log short. Only a bulk commit has no
+record: see ``upkeep.bulk``.
 """
 
 from __future__ import annotations

@@ -273,7 +273,7 @@ async def test_a_checkpoint_of_the_release_before(
     with monkeypatch.context() as older:
         older.setattr(checkpoint_file, "_PLAIN", 1)
         older.setattr(
-            "kvql_server.engines.hashtable.saving.checkpoint_job.Job._write_history", lambda self, writer: None
+            "kvql_server.engines.hashtable.persistence.checkpoint_job.Job._write_history", lambda self, writer: None
         )
         engine.checkpoint()
     engine = reopen(open_folder, engine, clock, tmp_path)

@@ -13,7 +13,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 import pytest
 from kvql_server.engines.disk.os_files import OsFile
 from kvql_server.engines.disk.program_lock import ProgramLock
-from kvql_server.engines.hashtable.saving import merges
+from kvql_server.engines.hashtable.persistence import merges
 from kvql_server.engines.hashtable.upkeep import observing
 from kvql_server.engines.hashtable.upkeep.indexes import IndexBuilder
 from kvql_server.executor import lifecycle

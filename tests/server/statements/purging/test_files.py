@@ -248,7 +248,7 @@ def test_a_disk_that_is_too_full_for_writes(folder, monkeypatch):
 OTHER = "import kvql, sys; kvql.connect(sys.argv[1], autocommit=True).execute(sys.argv[2])"
 KILLED = f"""
 import os
-from kvql_server.engines.hashtable.saving.layers import LayerSaver
+from kvql_server.engines.hashtable.persistence.layers import LayerSaver
 remove = LayerSaver.remove_unlisted
 def die(saver, keeps_log):
     if saver.stack.purged == {{"log"}}:

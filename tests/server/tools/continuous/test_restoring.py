@@ -7,7 +7,7 @@ import time
 import pytest
 from kvql_server.engines.base import Put, PutRun, Transaction
 from kvql_server.engines.disk import record
-from kvql_server.engines.hashtable.saving.layers import LayerSaver
+from kvql_server.engines.hashtable.persistence.layers import LayerSaver
 from kvql_server.tools.continuous import rewinding
 from kvql_server.tools.targets import NoBackup
 

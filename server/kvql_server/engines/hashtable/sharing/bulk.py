@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from kvql_server.engines import base
-from kvql_server.engines.hashtable.saving import merges
+from kvql_server.engines.hashtable.persistence import merges
 from kvql_server.engines.hashtable.upkeep.bulk import GivenUp
 
 if TYPE_CHECKING:
     from kvql_server.engines.bulk import Bulk, SortedWrites
     from kvql_server.engines.hashtable.lsm.bulk import BulkGuards, BulkLayer
-    from kvql_server.engines.hashtable.saving.layers import LayerSaver
+    from kvql_server.engines.hashtable.persistence.layers import LayerSaver
     from kvql_server.engines.hashtable.sharing.access import SharedAccess
     from kvql_server.engines.hashtable.sharing.following import Following
     from kvql_server.engines.hashtable.sharing.writers import Sharing

@@ -22,9 +22,9 @@ from kvql_server.engines.disk.program_lock import CHAIN, END, LATE, OPENED, UNSU
 from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.commit_times import LEAD_KEY_BYTES, read_lead
 from kvql_server.engines.hashtable.follower import Gap
+from kvql_server.engines.hashtable.persistence.layers import LayerSaver
 from kvql_server.engines.hashtable.recovery import Recovered
 from kvql_server.engines.hashtable.resident import default_budget
-from kvql_server.engines.hashtable.saving.layers import LayerSaver
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.hashtable.wal import WriteAheadLog
 

@@ -41,7 +41,7 @@ from kvql_server.engines.hashtable.sharing.following import LOST, START, Followi
 from kvql_server.engines.hashtable.store import UPKEEP_STEPS
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.saving.layers import LayerSaver
+    from kvql_server.engines.hashtable.persistence.layers import LayerSaver
     from kvql_server.engines.hashtable.sharing.late_syncs import LateSyncs
     from kvql_server.engines.hashtable.synchronous_reads import Direct
 

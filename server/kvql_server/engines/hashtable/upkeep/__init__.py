@@ -1,10 +1,10 @@
 """Decide when a store saves, merges and erases, and run that work.
 
 ``observing`` describes the store as plain values. ``rules.next_job`` chooses a job from them, and touches no file. A
-*runner* carries the job out with the functions of ``saving``:
+*runner* carries the job out with the functions of ``persistence``:
 
 - ``program`` runs it between two statements, within a budget of bytes. Among small writes, it spreads each step of a
-  merge over many statements (``saving.gradual``).
+  merge over many statements (``persistence.gradual``).
 - ``server`` runs it in the ``worker``, a thread beside the event loop. So does ``checkpoints``, for etcd.
 
 Suppose that 3,000 small commits are only in the log, and the writes have paused:

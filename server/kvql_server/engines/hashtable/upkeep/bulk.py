@@ -15,7 +15,7 @@ from kvql_server.engines.bulk import Bulk, SortedWrites
 from kvql_server.engines.hashtable.lsm.bulk import BulkGuards, BulkLayer, failure, system_writes
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.saving.layers import LayerSaver
+    from kvql_server.engines.hashtable.persistence.layers import LayerSaver
 
 _PAGE_GUARDS: Final = 4096
 

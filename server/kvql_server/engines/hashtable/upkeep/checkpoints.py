@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from kvql_server.engines import base
-from kvql_server.engines.hashtable.saving.checkpoints import CheckpointSaver
+from kvql_server.engines.hashtable.persistence.checkpoints import CheckpointSaver
 from kvql_server.engines.hashtable.upkeep import is_working, rules, tend_tables
 from kvql_server.engines.hashtable.upkeep.rules import Job, LogSize, State
 from kvql_server.engines.hashtable.upkeep.worker import Work, Worker

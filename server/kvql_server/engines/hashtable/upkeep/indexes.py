@@ -4,8 +4,8 @@
    other writers can continue. Further passes catch up with them, until few changes are left.
 2. ``pending_index`` lets the transaction use these layers, and checks the last changes for duplicates.
 3. The transaction commits. Only the index's definition goes into the log.
-4. ``saving.new_indexes`` adds the layers to MANIFEST. An embedded store does this before it releases the write lock, so
-   other processes learn of the index and its layers together.
+4. ``persistence.new_indexes`` adds the layers to MANIFEST. An embedded store does this before it releases the write
+   lock, so other processes learn of the index and its layers together.
 
 An index is derived data. So if there is no disk space for step 1 or 4, it is built in memory instead.
 """
@@ -24,13 +24,13 @@ from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.hashtable.lsm.index_build import IndexBuild, Pass
 from kvql_server.engines.hashtable.lsm.stored_index import section_name
-from kvql_server.engines.hashtable.saving import new_indexes
+from kvql_server.engines.hashtable.persistence import new_indexes
 from kvql_server.engines.hashtable.upkeep import observing
 from kvql_server.engines.hashtable.upkeep.pending_index import PendingIndex
 from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.saving.layers import LayerSaver
+    from kvql_server.engines.hashtable.persistence.layers import LayerSaver
     from kvql_server.engines.index_builds import BuildRequest, Locks, Work
     from kvql_server.engines.index_entries import Index
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines.hashtable.lsm import stored_index
-from kvql_server.engines.hashtable.saving import erasing
+from kvql_server.engines.hashtable.persistence import erasing
 from kvql_server.engines.hashtable.upkeep.rules import LogSize, State
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.saving.layers import LayerSaver
+    from kvql_server.engines.hashtable.persistence.layers import LayerSaver
 
 LOOK_US: Final = 1_000_000
 """The interval at which runners look for ended history and overdue values. This is too costly for each call."""

@@ -6,11 +6,11 @@ from typing import TYPE_CHECKING
 
 from kvql_server.engines.hashtable.lsm import index_build
 from kvql_server.engines.hashtable.lsm.stored_index import entries_for
-from kvql_server.engines.hashtable.saving import new_indexes
+from kvql_server.engines.hashtable.persistence import new_indexes
 from kvql_server.engines.index_entries import Index, is_null, term_of
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.saving.layers import LayerSaver
+    from kvql_server.engines.hashtable.persistence.layers import LayerSaver
 
 
 class PendingIndex:

@@ -15,16 +15,16 @@ from msgspec.structs import replace
 from kvql_server.engines import base, threads
 from kvql_server.engines.disk.files import SparingFiles
 from kvql_server.engines.disk.log import FULL
-from kvql_server.engines.hashtable.saving import erasing, merges
-from kvql_server.engines.hashtable.saving.erasing import ALL
-from kvql_server.engines.hashtable.saving.room import WORTH_BYTES
+from kvql_server.engines.hashtable.persistence import erasing, merges
+from kvql_server.engines.hashtable.persistence.erasing import ALL
+from kvql_server.engines.hashtable.persistence.room import WORTH_BYTES
 from kvql_server.engines.hashtable.store import UPKEEP_STEPS
 from kvql_server.engines.hashtable.upkeep import is_working, rules, write_queue
 from kvql_server.engines.hashtable.upkeep.observing import LOOK_US, log_size, observe
 from kvql_server.engines.hashtable.upkeep.rules import Job, State
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.saving.layers import LayerSaver
+    from kvql_server.engines.hashtable.persistence.layers import LayerSaver
     from kvql_server.engines.hashtable.table import Table
     from kvql_server.engines.hashtable.upkeep.bulk import Host
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from kvql_server.engines.hashtable.saving.merges import MANY_LEVELS
+from kvql_server.engines.hashtable.persistence.merges import MANY_LEVELS
 
 LOAD_BYTES = 32 << 20
 """The bytes of log from which even a busy store is saved, if the memory and the disk allow so many."""

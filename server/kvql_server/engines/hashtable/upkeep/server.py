@@ -17,9 +17,9 @@ from msgspec.structs import replace
 
 from kvql_server.engines import base
 from kvql_server.engines.hashtable.lsm import choosing
-from kvql_server.engines.hashtable.saving import erasing, merges
-from kvql_server.engines.hashtable.saving.layers import LayerSaver
-from kvql_server.engines.hashtable.saving.room import WORTH_BYTES
+from kvql_server.engines.hashtable.persistence import erasing, merges
+from kvql_server.engines.hashtable.persistence.layers import LayerSaver
+from kvql_server.engines.hashtable.persistence.room import WORTH_BYTES
 from kvql_server.engines.hashtable.upkeep import is_working, rules, tend_tables
 from kvql_server.engines.hashtable.upkeep.observing import LOOK_US, log_size, observe
 from kvql_server.engines.hashtable.upkeep.preloading import Preloader

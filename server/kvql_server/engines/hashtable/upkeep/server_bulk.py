@@ -19,8 +19,8 @@ from kvql_server.engines import base
 from kvql_server.engines.bulk import Bulk, SortedWrites
 from kvql_server.engines.hashtable.lsm.bulk import BulkGuards, BulkLayer
 from kvql_server.engines.hashtable.lsm.stack import Stack
-from kvql_server.engines.hashtable.saving import merges
-from kvql_server.engines.hashtable.saving.layers import LayerSaver
+from kvql_server.engines.hashtable.persistence import merges
+from kvql_server.engines.hashtable.persistence.layers import LayerSaver
 from kvql_server.engines.hashtable.upkeep.bulk import GivenUp
 from kvql_server.engines.hashtable.upkeep.worker import Worker
 

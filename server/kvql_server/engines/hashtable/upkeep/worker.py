@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvql_server.engines import base
 from kvql_server.engines.disk.log import FULL
-from kvql_server.engines.hashtable.saving import RETRY_US, Attempts
+from kvql_server.engines.hashtable.persistence import RETRY_US, Attempts
 from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:

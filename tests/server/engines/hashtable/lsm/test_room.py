@@ -16,7 +16,7 @@ from kvql_server.engines.disk.os_files import OsFiles, OsReader
 from kvql_server.engines.hashtable.lsm.file import Directory, Section
 from kvql_server.engines.hashtable.lsm.stack import Stack, stored_pages
 from kvql_server.engines.hashtable.lsm.writer import Writer
-from kvql_server.engines.hashtable.saving import room
+from kvql_server.engines.hashtable.persistence import room
 from kvql_server.frontends import local
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools import commands

@@ -18,7 +18,7 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.engines.hashtable import HashTableEngine, assembly
 from kvql_server.engines.hashtable.lsm.stack import look_up
 from kvql_server.engines.hashtable.memory import in_memory
-from kvql_server.engines.hashtable.saving import merges
+from kvql_server.engines.hashtable.persistence import merges
 from kvql_server.engines.index_entries import Definition, Search, entries_of
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import examine

@@ -1,4 +1,4 @@
-"""Write the changes of a store since its newest layer as further layers."""
+"""Flush the changes since a store's newest layer to new layers."""
 
 from __future__ import annotations
 

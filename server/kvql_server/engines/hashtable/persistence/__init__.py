@@ -25,6 +25,9 @@ from kvql_server.system.logs import logger
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.wal import WriteAheadLog
 
+_LOGGER_NAME: Final = "kvql_server.engines.hashtable.saving"
+"""The module's former name, which logging configurations may refer to."""
+
 RETRY_US: Final = 10_000_000
 """The time after which a failed save is tried again."""
 
@@ -42,7 +45,7 @@ class Attempts:
     def postpone(self, wal: WriteAheadLog, error: Exception) -> None:
         """Log a failure of upkeep, unless it repeats the last one, and let the next attempt wait."""
         if str(error) != self.error:
-            logger(__name__).error(
+            logger(_LOGGER_NAME).error(
                 "background maintenance of %s failed and will be retried: %s", wal.folder.path, error
             )
         self.retry_at = wal.clock.steady() + RETRY_US

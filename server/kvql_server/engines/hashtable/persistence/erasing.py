@@ -1,5 +1,5 @@
-"""Rewrite the files that contain values whose history has ended. ``lsm.erasure`` finds them. The rule for locks in
-``saving.layers`` applies."""
+"""Rewrite the files that contain old values whose retention period has ended. ``lsm.erasure`` finds them. The rule for
+locks in ``persistence.layers`` applies."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Final
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.hashtable.lsm.erasure import Deadlines
 from kvql_server.engines.hashtable.lsm.file import Damaged
-from kvql_server.engines.hashtable.saving import merges
+from kvql_server.engines.hashtable.persistence import merges
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.saving.layers import LayerSaver
+    from kvql_server.engines.hashtable.persistence.layers import LayerSaver
 
 ALL: Final = 2**62
 """A budget of bytes without a limit."""

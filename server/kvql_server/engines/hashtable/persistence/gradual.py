@@ -1,4 +1,4 @@
-"""Spread one step of merging over many statements of a program, so that none of them waits for long.
+"""Spread one compaction step over many statements in embedded mode, so that none of them waits for long.
 
 The program may fall idle at any moment. So the step holds no lock, and keeps its new layers in memory. If anything
 changes the layers meanwhile, it is dropped.
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from kvql_server.engines.disk import manifest
     from kvql_server.engines.hashtable.lsm.merging import Job
     from kvql_server.engines.hashtable.lsm.stack import Stack
-    from kvql_server.engines.hashtable.saving.merger import Merger
+    from kvql_server.engines.hashtable.persistence.merger import Merger
 
 PAUSE_S = 0.004
 """The CPU time after which a statement leaves the rest to the next one."""

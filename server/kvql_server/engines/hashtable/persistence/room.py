@@ -1,4 +1,4 @@
-"""Keep upkeep out of the disk space that writes need.
+"""Keep maintenance from using the disk space that writes need.
 
 Programs and servers have one rule: only work that makes room may use the spare space of the disk. This is erasure, a
 commit that helps to empty the store (``executor.limits.growth``), and the save of such commits. Other saves and merges
@@ -20,6 +20,9 @@ from kvql_server.engines.disk.log import FULL
 from kvql_server.engines.hashtable import recovery
 from kvql_server.system.clock import Clock
 from kvql_server.system.logs import logger
+
+_LOGGER_NAME: Final = "kvql_server.engines.hashtable.saving.room"
+"""The module's former name, which logging configurations may refer to."""
 
 ERASURE_WAITS: Final = "erasure-waits"
 """The name of a file that exists while erasure waits for room. It is empty, so that it fits on a full disk."""
@@ -138,7 +141,7 @@ class Room:
         if missing > 0 and not self._has_reported_conversion:
             self._has_reported_conversion = True
             message = "the store in %s still has files in an older format: converting them requires %s more disk space"
-            logger(__name__).warning(message, self._folder.path, mebibytes(missing))
+            logger(_LOGGER_NAME).warning(message, self._folder.path, mebibytes(missing))
 
     @property
     def erasure_waits(self) -> bool:
@@ -152,7 +155,7 @@ class Room:
             return
         self._has_reported = True
         message = "erasure is waiting for disk space in %s, so removed values are still in the files: %s"
-        logger(__name__).warning(message, self._folder.path, why.strerror)
+        logger(_LOGGER_NAME).warning(message, self._folder.path, why.strerror)
         try:
             self._folder.files.create(self._marker).close()
         except OSError:
@@ -161,6 +164,6 @@ class Room:
     def end_delay(self) -> None:
         if self.erasure_waits:
             self._has_reported = self._lacks_marker = False
-            logger(__name__).info("erasure in %s is no longer waiting for disk space", self._folder.path)
+            logger(_LOGGER_NAME).info("erasure in %s is no longer waiting for disk space", self._folder.path)
             with suppress(OSError):
                 self._folder.files.remove(self._marker)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from kvql_server.engines.hashtable.saving import Attempts
-from kvql_server.engines.hashtable.saving.checkpoint_job import Job
+from kvql_server.engines.hashtable.persistence import Attempts
+from kvql_server.engines.hashtable.persistence.checkpoint_job import Job
 from kvql_server.engines.hashtable.wal import WriteAheadLog
 
 

@@ -17,7 +17,7 @@ from kvql_server.engines.hashtable.lsm.stack import AT_ONCE, Stack, note_outdate
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.lsm.file import Layer
     from kvql_server.engines.hashtable.lsm.index_build import IndexBuild
-    from kvql_server.engines.hashtable.saving.layers import LayerSaver
+    from kvql_server.engines.hashtable.persistence.layers import LayerSaver
 
 
 def missing_bytes(build: IndexBuild) -> int:
@@ -47,7 +47,8 @@ def remove_copies(build: IndexBuild) -> None:
 
 
 def publish(saver: LayerSaver, build: IndexBuild) -> None:
-    """Catch up with the newest layers, and add the index to them. The rule for locks in ``saving.layers`` applies."""
+    """Catch up with the newest layers, and add the index to them. The rule for locks in ``persistence.layers``
+    applies."""
     stack = saver.stack
     if build.name in stack.sections or build.namespace not in stack.sections:
         return  # an index with the same entries is saved already, or the namespace is gone

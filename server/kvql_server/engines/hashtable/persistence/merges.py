@@ -1,5 +1,5 @@
-"""Merge layers in steps. ``upkeep.rules`` decides when, and ``lsm.choosing`` which layers. The rule for locks in
-``saving.layers`` applies."""
+"""Compact (*merge*) layers in steps. ``upkeep.rules`` decides when, and ``lsm.choosing`` which layers. The rule for
+locks in ``persistence.layers`` applies."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from kvql_server.engines.hashtable.saving.room import WORTH_BYTES
+from kvql_server.engines.hashtable.persistence.room import WORTH_BYTES
 
 if TYPE_CHECKING:
     from kvql_server.engines.disk.manifest import Volume
     from kvql_server.engines.hashtable.lsm.merging import Job
-    from kvql_server.engines.hashtable.saving.layers import LayerSaver
+    from kvql_server.engines.hashtable.persistence.layers import LayerSaver
 
 MANY_LEVELS: Final = 16
 """From this number of levels on, merging is far behind, and keeps pace even with a bulk load."""
@@ -47,7 +47,7 @@ def step(saver: LayerSaver, job: Job | None, size: int) -> int:
 
 def begin_gradual(saver: LayerSaver) -> None:
     """Begin the most useful step, if there is one. Later statements make it."""
-    from kvql_server.engines.hashtable.saving.gradual import GradualStep
+    from kvql_server.engines.hashtable.persistence.gradual import GradualStep
 
     saver.check_whole()
     if (job := next_merge(saver)) is not None:

@@ -23,16 +23,16 @@ from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.history_archive.keeper import Keeper, Unsaved
 from kvql_server.engines.hashtable.lsm.levels import spread_blocks
 from kvql_server.engines.hashtable.lsm.stack import LOOK_UP_PAIRS, Stack
-from kvql_server.engines.hashtable.saving import Attempts, room
-from kvql_server.engines.hashtable.saving.changes import Changes
+from kvql_server.engines.hashtable.persistence import Attempts, room
+from kvql_server.engines.hashtable.persistence.changes import Changes
 from kvql_server.engines.hashtable.wal import WriteAheadLog
 
 if TYPE_CHECKING:
     from kvql_server.engines.bulk import Bulk
     from kvql_server.engines.hashtable.lsm.bulk import BulkLayer
     from kvql_server.engines.hashtable.lsm.file import Layer
-    from kvql_server.engines.hashtable.saving.gradual import GradualStep
-    from kvql_server.engines.hashtable.saving.merger import Merger
+    from kvql_server.engines.hashtable.persistence.gradual import GradualStep
+    from kvql_server.engines.hashtable.persistence.merger import Merger
 
 SPARE_LOG_BYTES: Final = 16 << 20
 SPARE_LOG_FILES: Final = 64
@@ -113,7 +113,7 @@ class LayerSaver:
     @property
     def merger(self) -> Merger:
         if self._merger is None:  # most short programs write no layer
-            from kvql_server.engines.hashtable.saving.merger import Merger
+            from kvql_server.engines.hashtable.persistence.merger import Merger
 
             self._merger = Merger(self.folder, self.store, self.room, self.interval_us)
         return self._merger
@@ -235,9 +235,9 @@ class LayerSaver:
     def _with_marks(self, new: manifest.Manifest, unsaved: Unsaved) -> manifest.Manifest:
         """Add a map in which the layers with purged rows are overdue. Only the log, which ends now, has their keys."""
         from kvql_server.engines.hashtable.lsm.merging import Job
-        from kvql_server.engines.hashtable.saving import copies
+        from kvql_server.engines.hashtable.persistence import damaged_file_copies
 
-        copies.remove_broken(self.folder, unsaved.erasures)
+        damaged_file_copies.remove_broken(self.folder, unsaved.erasures)
         stack = Stack.open(self.folder.files, self.folder.path, new, self.stack.layers)
         layers, _ = self.merger.step(stack, Job(marks=unsaved.erasures), unsaved.now, 1)
         return replace(new, layers=layers)

@@ -1,4 +1,4 @@
-"""Keep what merging must remember between its steps: the erasure that is under way, and the damaged layers."""
+"""Keep the state that compaction needs between its steps: the erasure in progress, and the damaged layers."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from kvql_server.engines.hashtable.lsm.levels import slices_of
 from kvql_server.engines.hashtable.lsm.merging import Job, Merge
 from kvql_server.engines.hashtable.lsm.output import Output
 from kvql_server.engines.hashtable.lsm.stack import LOG, Stack
-from kvql_server.engines.hashtable.saving.room import NoRoom, Room
+from kvql_server.engines.hashtable.persistence.room import NoRoom, Room
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
