@@ -27,6 +27,7 @@ _MOVED = {
     b"backend._open().revision": b"backend._run(lambda pairs: pairs.revision)",
     b"from kvql_server.executor import taking": b"from kvql_server.executor.commands import taking",
     b"kvql_server.request.context.time": b"kvql_server.request.work.time",
+    b"hashtable.sharing.writers.": b"hashtable.multiprocess.writers.",
 }
 """The private names that the release's tests use, and where they are now."""
 

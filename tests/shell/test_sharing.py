@@ -74,7 +74,7 @@ def test_read_only(kvql: Kvql, store: Path) -> None:
 
 SUSPENDED = """
 import os, signal, sys
-from kvql_server.engines.hashtable.sharing.writers import Sharing
+from kvql_server.engines.hashtable.multiprocess.writers import Sharing
 from kvql_shell.main import main
 publish = Sharing.publish
 Sharing.publish = lambda engine: (signal.raise_signal(signal.SIGTSTP), publish(engine))

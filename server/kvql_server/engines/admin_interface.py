@@ -257,7 +257,7 @@ class Words(Protocol):
 
 
 class Sharing(Protocol):
-    """Takes turns with the other programs on a folder. ``hashtable.sharing`` explains the methods."""
+    """Takes turns with the other programs on a folder. ``hashtable.multiprocess`` explains the methods."""
 
     holds: bool
     program: int

@@ -385,24 +385,24 @@ MUTANTS: Final = (
     ),
     # ── several programs ──────────────────────────────────────────────────────────────────────────────────────────
     Mutant(
-        "a reader shows what a killed writer has not synced", "hashtable.sharing.following", "load",
+        "a reader shows what a killed writer has not synced", "hashtable.multiprocess.following", "load",
         "file.sync()", "pass", "shared",
     ),
     Mutant(
-        "the next writer does not sync what a killed one has left", "hashtable.sharing.writers", "Sharing._repair",
+        "the next writer does not sync what a killed one has left", "hashtable.multiprocess.writers", "Sharing._repair",
         "segment.file.sync()", "pass", "shared",
     ),
     Mutant(
-        "the next writer goes on in a segment that a power loss can drop", "hashtable.sharing.writers",
+        "the next writer goes on in a segment that a power loss can drop", "hashtable.multiprocess.writers",
         "Sharing._repair",
         "folder.files.sync_folder(folder.path)", "pass", "shared",
     ),
     Mutant(
-        "spare log files go before MANIFEST is durable", "hashtable.sharing.writers", "Sharing._leave",
+        "spare log files go before MANIFEST is durable", "hashtable.multiprocess.writers", "Sharing._leave",
         "folder.files.sync_folder(folder.path)", "pass", "shared",
     ),
     Mutant(
-        "a reader beside a killed writer shows what is not synced", "hashtable.sharing.writers",
+        "a reader beside a killed writer shows what is not synced", "hashtable.multiprocess.writers",
         "Sharing._read_unpublished",
         "segment.file.sync()", "pass", "shared",
     ),
@@ -411,23 +411,23 @@ MUTANTS: Final = (
         "files.sync_folder(folder)", "pass", "shared",
     ),
     Mutant(
-        "a reader shows a bulk commit that a power loss can drop", "hashtable.sharing.following", "load",
+        "a reader shows a bulk commit that a power loss can drop", "hashtable.multiprocess.following", "load",
         "files.sync_folder(lock.folder)", "pass", "bulk",
     ),
     Mutant(
-        "a reader beside a killed writer shows such a bulk commit", "hashtable.sharing.writers",
+        "a reader beside a killed writer shows such a bulk commit", "hashtable.multiprocess.writers",
         "Sharing._read_unpublished",
         "folder.files.sync_folder(folder.path)", "pass", "bulk",
     ),
     Mutant(
-        "other programs follow the log past a bulk commit", "hashtable.sharing.bulk", "ProgramHost.switch",
+        "other programs follow the log past a bulk commit", "hashtable.multiprocess.bulk", "ProgramHost.switch",
         "next_number=found.next_number + 1", "next_number=found.next_number", "bulk",
     ),
     # ── layers ────────────────────────────────────────────────────────────────────────────────────────────────────
     Mutant("a layer is not synced", "hashtable.lsm.writer", "Writer.sync", "self.file.sync()", "pass", "layers"),
     Mutant("a staged layer is not synced", "disk.staged_files", "StagedFiles.copy_to", "copy.sync()", "pass",
            "index builds"),
-    Mutant("abandoned layers are removed before MANIFEST is durable", "hashtable.sharing.access",
+    Mutant("abandoned layers are removed before MANIFEST is durable", "hashtable.multiprocess.manifest_lock",
            "SharedAccess._remove_abandoned_layers", "saver.folder.files.sync_folder(saver.folder.path)", "pass",
            "index builds"),
     Mutant("a layer is not finished on the disk", "hashtable.lsm.writer", "Writer.finish", "self.sync()",
@@ -518,9 +518,10 @@ MUTANTS: Final = (
     Mutant("a gradual merge is not synced", "disk.held_files", "_write", "file.sync()", "pass", "late"),
     Mutant("the names of a gradual merge are not synced", "disk.held_files", "HeldFiles.write_to",
            "files.sync_folder(folder)", "pass", "late"),
-    Mutant("a durable program shows late commits unsynced", "hashtable.sharing.following", "_sync", "file.sync()",
+    Mutant("a durable program shows late commits unsynced", "hashtable.multiprocess.following", "_sync", "file.sync()",
            "pass", "late"),
-    Mutant("late commits are never synced", "hashtable.sharing.late_syncs", "LateSyncs.sync", "file.sync()", "pass",
+    Mutant("late commits are never synced", "hashtable.multiprocess.late_syncs", "LateSyncs.sync", "file.sync()",
+           "pass",
            "late"),
 )  # fmt: skip
 

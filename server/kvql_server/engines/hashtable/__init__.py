@@ -7,7 +7,7 @@
 - ``wal``: the write-ahead log. Its docstring shows where a commit becomes durable.
 - ``persistence``: a way to save, as layers in a folder or as checkpoints in etcd.
 - ``upkeep``: ``upkeep.rules`` decides when to save, merge and erase, and a runner does it.
-- ``sharing``: several programs on one folder. Its docstring shows how one learns of another's write.
+- ``multiprocess``: several programs on one folder. Its docstring shows how one learns of another's write.
 - ``fetching``: reads ahead of a server's commits.
 
 ``assembly`` opens a store with ``recovery``, and chooses the parts. ``memory`` does the same without files.

@@ -148,9 +148,9 @@ def for_program(
 
 def join(files: Files, lock: ProgramLock, clock: Clock, sync: SyncMode = "always") -> HashTableEngine:
     """Open a folder whose ``lock`` this program has just taken."""
-    from kvql_server.engines.hashtable.sharing.access import SharedAccess
-    from kvql_server.engines.hashtable.sharing.following import Following, Loaded, load
-    from kvql_server.engines.hashtable.sharing.writers import Sharing
+    from kvql_server.engines.hashtable.multiprocess.following import Following, Loaded, load
+    from kvql_server.engines.hashtable.multiprocess.manifest_lock import SharedAccess
+    from kvql_server.engines.hashtable.multiprocess.writers import Sharing
     from kvql_server.engines.hashtable.upkeep.program import ProgramRunner
 
     if sync != "always" and not lock.is_alone and manifest.read(files, lock.folder).format < manifest.FORMAT:
@@ -174,13 +174,13 @@ def join(files: Files, lock: ProgramLock, clock: Clock, sync: SyncMode = "always
         lock.admit()
 
     def new_bulk_host() -> Host:
-        from kvql_server.engines.hashtable.sharing.bulk import ProgramHost
+        from kvql_server.engines.hashtable.multiprocess.bulk import ProgramHost
 
         return ProgramHost(following, sharing, access, runner.optional)
 
     sharing = Sharing(following, lambda: for_program(lock.folder, clock, wait_s=lock.wait_s).close_now)
     if sync != "always":
-        from kvql_server.engines.hashtable.sharing.late_syncs import LateSyncs
+        from kvql_server.engines.hashtable.multiprocess.late_syncs import LateSyncs
 
         sharing.late_syncs = LateSyncs()
     access = SharedAccess(following, sharing)

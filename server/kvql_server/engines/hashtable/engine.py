@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from kvql_server.engines.bulk import Bulk, Sealer
     from kvql_server.engines.hashtable.fetching import Fetcher
     from kvql_server.engines.hashtable.history_meter import HistoryMeter
+    from kvql_server.engines.hashtable.multiprocess.writers import Sharing
     from kvql_server.engines.hashtable.persistence import Saver
-    from kvql_server.engines.hashtable.sharing.writers import Sharing
     from kvql_server.engines.hashtable.synchronous_reads import Direct
     from kvql_server.engines.hashtable.upkeep import Runner
     from kvql_server.engines.hashtable.upkeep.bulk import Host

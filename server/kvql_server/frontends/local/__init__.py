@@ -2,7 +2,7 @@
 
 If a program opens the same folder several times, all its stores share one storage engine, which is closed with the last
 store. Several threads may use one store, but each needs a session of its own.
-Other programs can open the same folder: see ``engines.hashtable.sharing``.
+Other programs can open the same folder: see ``engines.hashtable.multiprocess``.
 
 This module imports little: the code that carries out statements is loaded with the first session. So the first prompt
 of the shell appears sooner.

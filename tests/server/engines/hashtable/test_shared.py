@@ -20,7 +20,7 @@ from kvql_server.engines.base import Put, Transaction
 from kvql_server.engines.bulk import Bulk, SortedWrites
 from kvql_server.engines.disk import log
 from kvql_server.engines.hashtable import HashTableEngine, assembly
-from kvql_server.engines.hashtable.sharing.writers import Sharing
+from kvql_server.engines.hashtable.multiprocess.writers import Sharing
 from kvql_server.engines.write_columns import WriteColumns
 from kvql_server.system.clock import ManualClock
 from kvql_server.system.temporary import Quota, TemporaryFile

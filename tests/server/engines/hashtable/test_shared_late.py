@@ -8,8 +8,8 @@ from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.program_lock import DIRTY, UNSURE
 from kvql_server.engines.hashtable import assembly
-from kvql_server.engines.hashtable.sharing import following
-from kvql_server.engines.hashtable.sharing.late_syncs import LateSyncs
+from kvql_server.engines.hashtable.multiprocess import following
+from kvql_server.engines.hashtable.multiprocess.late_syncs import LateSyncs
 from kvql_server.engines.hashtable.wal import WriteAheadLog
 from kvql_server.system.clock import ManualClock
 

@@ -21,7 +21,7 @@ from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.indexed_pairs import IndexedPairs
 from kvql_server.engines.hashtable.lsm import index_build, sorting
 from kvql_server.engines.hashtable.lsm.index_build import Pass
-from kvql_server.engines.hashtable.sharing import following
+from kvql_server.engines.hashtable.multiprocess import following
 from kvql_server.engines.hashtable.upkeep import indexes
 from kvql_server.frontends.local.write_turn import WriteTurn
 from kvql_server.request import work

@@ -24,7 +24,7 @@ from click.testing import CliRunner
 from kvql_server.engines import base
 from kvql_server.engines.disk import log, os_files, program_lock
 from kvql_server.engines.hashtable.lsm.file import Layer
-from kvql_server.engines.hashtable.sharing import following, writers
+from kvql_server.engines.hashtable.multiprocess import following, writers
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools.commands import verify
 

@@ -20,7 +20,7 @@ import pytest
 from click.testing import CliRunner
 from kvql_server.engines import base
 from kvql_server.engines.disk import program_lock
-from kvql_server.engines.hashtable.sharing import following, writers
+from kvql_server.engines.hashtable.multiprocess import following, writers
 from kvql_server.frontends import local
 from kvql_server.tools.commands import verify
 

@@ -1,7 +1,7 @@
 """Commit very many writes as layers, without the log and the tables. ``lsm.bulk`` writes the files.
 
 The commit is durable when MANIFEST names its layers (``LayerSaver.switch_to``). Programs and servers take the same
-steps. Their *hosts* differ in how they keep other writers away: ``sharing.bulk`` and ``server_bulk``.
+steps. Their *hosts* differ in how they keep other writers away: ``multiprocess.bulk`` and ``server_bulk``.
 """
 
 from __future__ import annotations

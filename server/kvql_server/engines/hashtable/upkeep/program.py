@@ -44,7 +44,7 @@ _STEP_LOG_BYTES: Final = 128 << 10
 
 
 class Access(Protocol):
-    """The way in which a program gets at the files: :class:`Alone`, or ``sharing.access.SharedAccess``."""
+    """The way in which a program gets at the files: :class:`Alone`, or ``multiprocess.manifest_lock.SharedAccess``."""
 
     is_locked: bool
     """Whether this program has the lock for changing MANIFEST. A signal handler's statement can't get it then."""

@@ -1,4 +1,4 @@
-"""Let the upkeep of one program at a time change MANIFEST, under the lock MERGE. Others can commit meanwhile."""
+"""Let only one process at a time change MANIFEST for maintenance, under the MERGE lock. Others can commit meanwhile."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from contextlib import contextmanager, nullcontext
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.program_lock import MERGER, WRITER, wait_for
-from kvql_server.engines.hashtable.sharing import writers
-from kvql_server.engines.hashtable.sharing.following import Following
+from kvql_server.engines.hashtable.multiprocess import writers
+from kvql_server.engines.hashtable.multiprocess.following import Following
 
 
 class SharedAccess:

@@ -1,4 +1,5 @@
-"""Host the bulk commits of a program. It has the locks WRITE and MERGE throughout, so no other commit can come."""
+"""Run bulk commits for a process that shares its folder with others. It has the locks WRITE and MERGE throughout, so no
+other commit can come."""
 
 from __future__ import annotations
 
@@ -15,10 +16,10 @@ from kvql_server.engines.hashtable.upkeep.bulk import GivenUp
 if TYPE_CHECKING:
     from kvql_server.engines.bulk import Bulk, SortedWrites
     from kvql_server.engines.hashtable.lsm.bulk import BulkGuards, BulkLayer
+    from kvql_server.engines.hashtable.multiprocess.following import Following
+    from kvql_server.engines.hashtable.multiprocess.manifest_lock import SharedAccess
+    from kvql_server.engines.hashtable.multiprocess.writers import Sharing
     from kvql_server.engines.hashtable.persistence.layers import LayerSaver
-    from kvql_server.engines.hashtable.sharing.access import SharedAccess
-    from kvql_server.engines.hashtable.sharing.following import Following
-    from kvql_server.engines.hashtable.sharing.writers import Sharing
 
 
 class ProgramHost:

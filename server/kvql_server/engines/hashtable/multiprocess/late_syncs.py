@@ -1,4 +1,4 @@
-"""Sync the commits that a program with ``sync="interval"`` has published, a second later and in a thread of its own.
+"""With ``sync="interval"``, sync the published commits of this process a second later, in a background thread.
 
 The thread takes no lock and opens the file itself. So no statement waits for it, and the log may close its files.
 """

@@ -1,4 +1,4 @@
-"""Take turns with other programs at the log, and finish the work of a writer that has died.
+"""Take turns with other processes at writing the log, and finish the work of a writer that has died.
 
 A program applies only what a writer has published in the word END. It appends only while it has the lock WRITE.
 ``Following`` may swap in new parts whenever it catches up, so ask it for them again afterwards.
@@ -37,12 +37,12 @@ from kvql_server.engines.disk.program_lock import (
     wait_for,
 )
 from kvql_server.engines.hashtable.history_archive.space import give_way_to_opening
-from kvql_server.engines.hashtable.sharing.following import LOST, START, Following, translated
+from kvql_server.engines.hashtable.multiprocess.following import LOST, START, Following, translated
 from kvql_server.engines.hashtable.store import UPKEEP_STEPS
 
 if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.multiprocess.late_syncs import LateSyncs
     from kvql_server.engines.hashtable.persistence.layers import LayerSaver
-    from kvql_server.engines.hashtable.sharing.late_syncs import LateSyncs
     from kvql_server.engines.hashtable.synchronous_reads import Direct
 
 WAIT_S = 20.0

@@ -1,4 +1,5 @@
-"""Keep the tables of a program up to date with the log that other programs write. It changes no file but SHARED."""
+"""Keep the tables of this process up to date by tailing the log that other processes write. It changes no file but
+SHARED."""
 
 from __future__ import annotations
 
