@@ -12,7 +12,7 @@ from kvql_server.catalog.auth import LOCAL, Principal
 from kvql_server.collections import expiring
 from kvql_server.collections.member_pairs import PAGE, MemberPairs
 from kvql_server.engines.base import Delete, Put, Unchanged, members_storage
-from kvql_server.engines.hashtable.upkeep import rules
+from kvql_server.engines.hashtable.maintenance import rules
 from kvql_server.engines.mongodb.engine import MongoEngine
 from kvql_server.executor import Lane
 from kvql_server.system.clock import ManualClock

@@ -6,7 +6,7 @@
 - ``store``: the tables and the guards. It touches no file but to read layers.
 - ``wal``: the write-ahead log. Its docstring shows where a commit becomes durable.
 - ``persistence``: a way to save, as layers in a folder or as checkpoints in etcd.
-- ``upkeep``: ``upkeep.rules`` decides when to save, merge and erase, and a runner does it.
+- ``maintenance``: ``maintenance.rules`` decides when to save, merge and erase, and a runner does it.
 - ``multiprocess``: several programs on one folder. Its docstring shows how one learns of another's write.
 - ``fetching``: reads ahead of a server's commits.
 

@@ -36,7 +36,7 @@ from kvql_server.system.clock import Clock, SystemClock
 from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.upkeep.bulk import Host
+    from kvql_server.engines.hashtable.maintenance.bulk import Host
 
 Remedy = Callable[[Files, str], object]
 """Frees disk space in a folder that cannot be opened without it."""
@@ -60,7 +60,7 @@ def for_server(
     """Open the store in ``folder``, or create it. Its files are those of the operating system, unless ``files`` is
     given; ``folder`` is then only a name."""
     from kvql_server.engines.hashtable.fetching import Fetcher
-    from kvql_server.engines.hashtable.upkeep.server import ServerRunner
+    from kvql_server.engines.hashtable.maintenance.server import ServerRunner
 
     def new_store() -> Store:
         return Store(default_budget(is_server=True), Threads(is_on=True))
@@ -83,7 +83,7 @@ def for_lone_program(
     checkpoint_interval_s: float = 300.0,
 ) -> HashTableEngine:
     """Do the same for a program that locks all others out."""
-    from kvql_server.engines.hashtable.upkeep.program import Alone, ProgramRunner
+    from kvql_server.engines.hashtable.maintenance.program import Alone, ProgramRunner
 
     def assemble(wal: WriteAheadLog) -> HashTableEngine:
         saver = LayerSaver(wal, _micros(checkpoint_interval_s))
@@ -104,8 +104,8 @@ def with_checkpoints(
 ) -> HashTableEngine:
     """Do the same for a store with all pairs in memory, as in etcd. A ``follower`` has read the store already, and has
     its files."""
+    from kvql_server.engines.hashtable.maintenance.checkpoints import CheckpointRunner
     from kvql_server.engines.hashtable.persistence.checkpoints import CheckpointSaver
-    from kvql_server.engines.hashtable.upkeep.checkpoints import CheckpointRunner
 
     def assemble(wal: WriteAheadLog) -> HashTableEngine:
         saver = CheckpointSaver(wal)
@@ -148,10 +148,10 @@ def for_program(
 
 def join(files: Files, lock: ProgramLock, clock: Clock, sync: SyncMode = "always") -> HashTableEngine:
     """Open a folder whose ``lock`` this program has just taken."""
+    from kvql_server.engines.hashtable.maintenance.program import ProgramRunner
     from kvql_server.engines.hashtable.multiprocess.following import Following, Loaded, load
     from kvql_server.engines.hashtable.multiprocess.manifest_lock import SharedAccess
     from kvql_server.engines.hashtable.multiprocess.writers import Sharing
-    from kvql_server.engines.hashtable.upkeep.program import ProgramRunner
 
     if sync != "always" and not lock.is_alone and manifest.read(files, lock.folder).format < manifest.FORMAT:
         # a program of that release takes all published commits for durable

@@ -22,11 +22,11 @@ if TYPE_CHECKING:
     from kvql_server.engines.bulk import Bulk, Sealer
     from kvql_server.engines.hashtable.fetching import Fetcher
     from kvql_server.engines.hashtable.history_meter import HistoryMeter
+    from kvql_server.engines.hashtable.maintenance import Runner
+    from kvql_server.engines.hashtable.maintenance.bulk import Host
     from kvql_server.engines.hashtable.multiprocess.writers import Sharing
     from kvql_server.engines.hashtable.persistence import Saver
     from kvql_server.engines.hashtable.synchronous_reads import Direct
-    from kvql_server.engines.hashtable.upkeep import Runner
-    from kvql_server.engines.hashtable.upkeep.bulk import Host
     from kvql_server.engines.hashtable.wal import WriteAheadLog
     from kvql_server.engines.history_limits import HistoryLimit
     from kvql_server.engines.index_builds import IndexBuilder
@@ -279,7 +279,7 @@ class HashTableEngine:
         return sealing.Sealer(self._store, namespace)
 
     async def commit_bulk(self, bulk: Bulk) -> CommitOutcome | None:
-        from kvql_server.engines.hashtable.upkeep.bulk import commit
+        from kvql_server.engines.hashtable.maintenance.bulk import commit
 
         has_hidden_pairs = self._clock.pause_us and self._store.wheel.earliest <= self._clock.statement_time()
         if has_hidden_pairs and self.indexes.enforced:
@@ -290,7 +290,7 @@ class HashTableEngine:
     @cached
     def index_builder(self) -> IndexBuilder:
         """Only an engine with layers has one."""
-        from kvql_server.engines.hashtable.upkeep import indexes
+        from kvql_server.engines.hashtable.maintenance import indexes
 
         return indexes.IndexBuilder(cast("indexes.Host", self.runner))
 

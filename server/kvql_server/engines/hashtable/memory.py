@@ -15,9 +15,9 @@ from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.log import Log, Segment
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable.engine import HashTableEngine
+from kvql_server.engines.hashtable.maintenance import is_working, tend_tables
 from kvql_server.engines.hashtable.recovery import Recovered
 from kvql_server.engines.hashtable.store import Store
-from kvql_server.engines.hashtable.upkeep import is_working, tend_tables
 from kvql_server.engines.hashtable.wal import WriteAheadLog
 from kvql_server.engines.store_lock import Lock
 from kvql_server.system.clock import Clock, SystemClock
@@ -41,7 +41,7 @@ class _NoLog(Log):
 
 
 class MemoryRunner:
-    """Implements ``upkeep.Runner`` for a store without files. It only frees memory."""
+    """Implements ``maintenance.Runner`` for a store without files. It only frees memory."""
 
     def __init__(self, wal: WriteAheadLog) -> None:
         self._wal = wal

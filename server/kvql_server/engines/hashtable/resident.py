@@ -4,7 +4,7 @@ A table is either *loaded*, with all its pairs in ``entries``, or they are ``in_
 key that was changed after the revision of the layers, and a ``Tombstone`` if it was removed. Queries load a table if it
 fits into the budget. If the budget is exceeded, tables are unloaded again. The same holds for each index, whether its
 table is loaded or not. A server loads in its worker, and frees memory a little at a time. An idle server also loads
-small tables before they are needed (``upkeep.preloading``).
+small tables before they are needed (``maintenance.preloading``).
 
 An embedded store has no worker, so its requests do the loading, and a small request must not pay for a large table.
 Once reading a table from the layers has cost as much as loading it would, its size decides what happens:

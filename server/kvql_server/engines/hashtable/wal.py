@@ -12,7 +12,7 @@ Suppose that the store is at revision 7, and a commit puts ``a``:
    returns, the commit is durable.**
 
 After a crash, ``recovery`` applies the records again. ``persistence`` keeps the log short. Only a bulk commit has no
-record: see ``upkeep.bulk``.
+record: see ``maintenance.bulk``.
 """
 
 from __future__ import annotations

@@ -11,8 +11,8 @@ import pytest
 from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction
 from kvql_server.engines.disk.files import write_all
 from kvql_server.engines.hashtable.lsm import writer
+from kvql_server.engines.hashtable.maintenance import rules
 from kvql_server.engines.hashtable.store import EXPIRE_STEP, FEW_STEPS, FORGET_STEP, FREE_STEP, UPKEEP_STEPS
-from kvql_server.engines.hashtable.upkeep import rules
 from kvql_server.engines.journal_records import Puts
 from kvql_server.system.clock import ManualClock
 

@@ -21,8 +21,8 @@ from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.indexed_pairs import IndexedPairs
 from kvql_server.engines.hashtable.lsm import index_build, sorting
 from kvql_server.engines.hashtable.lsm.index_build import Pass
+from kvql_server.engines.hashtable.maintenance import indexes
 from kvql_server.engines.hashtable.multiprocess import following
-from kvql_server.engines.hashtable.upkeep import indexes
 from kvql_server.frontends.local.write_turn import WriteTurn
 from kvql_server.request import work
 from kvql_server.tools.commands import verify
@@ -53,7 +53,7 @@ for line in sys.stdin:
 
 RANDOM_WRITER = """
 import random, sys, kvql
-from kvql_server.engines.hashtable.upkeep import rules
+from kvql_server.engines.hashtable.maintenance import rules
 rewrites = sys.argv[3] == "True"
 if rewrites:
     rules.PROGRAM = rules.Limits(commits=20, bytes=8192)  # save and merge often
@@ -77,7 +77,7 @@ for line in sys.stdin:
 
 KILLED_BUILDER = """
 import os, sys, kvql
-from kvql_server.engines.hashtable.upkeep import indexes
+from kvql_server.engines.hashtable.maintenance import indexes
 owner = indexes.Pass if sys.argv[2] == "write" else indexes.IndexBuilder
 setattr(owner, sys.argv[2], lambda *_: os._exit(9))
 kvql.connect(sys.argv[1], autocommit=True).execute(sys.argv[3])

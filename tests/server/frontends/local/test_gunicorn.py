@@ -19,7 +19,7 @@ from tests.servers import WAIT_S
 
 APPLICATION = """
 import os, flask, kvql
-from kvql_server.engines.hashtable.upkeep import rules
+from kvql_server.engines.hashtable.maintenance import rules
 
 rules.PROGRAM = rules.Limits(commits=16, bytes=1 << 20)  # so that workers write and merge layers
 app, con = flask.Flask(__name__), kvql.connect("store", autocommit=True)

@@ -13,9 +13,9 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 import pytest
 from kvql_server.engines.disk.os_files import OsFile
 from kvql_server.engines.disk.program_lock import ProgramLock
+from kvql_server.engines.hashtable.maintenance import scheduling_inputs
+from kvql_server.engines.hashtable.maintenance.indexes import IndexBuilder
 from kvql_server.engines.hashtable.persistence import merges
-from kvql_server.engines.hashtable.upkeep import observing
-from kvql_server.engines.hashtable.upkeep.indexes import IndexBuilder
 from kvql_server.executor import lifecycle
 from kvql_server.frontends.local import session
 from kvql_server.frontends.local.shared import StoreLock
@@ -499,7 +499,7 @@ def test_a_handler_can_wait_for_a_thread_during_a_long_query(con, other, signal_
 @pytest.mark.parametrize("in_block", [False, True])
 @pytest.mark.parametrize("kind", ["INDEX", "UNIQUE INDEX"])
 def test_an_index_gets_the_rows_that_a_handler_writes(on_disk, signal_in, all_are_long, monkeypatch, kind, in_block):
-    monkeypatch.setattr(observing, "NEW_INDEX_PAIRS", 10)
+    monkeypatch.setattr(scheduling_inputs, "NEW_INDEX_PAIRS", 10)
     signal_in(IndexBuilder, "_run_pass")
     with (
         handling(lambda: on_disk.execute("INSERT INTO t VALUES (900, 7)").rowcount) as results,

@@ -269,7 +269,7 @@ def test_other_members_keep_their_stored_form(monkeypatch):
 
 @pytest.mark.long
 def test_an_import_keeps_few_pairs_in_memory_and_finds_keys_that_exist(tmp_path, monkeypatch):
-    from kvql_server.engines.hashtable.upkeep import program, rules
+    from kvql_server.engines.hashtable.maintenance import program, rules
     from kvql_server.frontends import local
 
     monkeypatch.setattr(rules, "LOAD_BYTES", 1 << 20)

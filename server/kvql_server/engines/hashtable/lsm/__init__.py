@@ -1,5 +1,5 @@
 """Read and write the files of a folder's LSM tree. ``docs/internals/format/layer.md`` and ``map.md`` have the format.
-``persistence`` names these files in MANIFEST, and ``upkeep`` decides when.
+``persistence`` names these files in MANIFEST, and ``maintenance`` decides when.
 
 A *layer* is a file of bounded size with sorted pairs: an SSTable. It never changes. The *map* records which of their
 rows count. A table has the changes after the newest layer, and asks the layers for all other keys.

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from kvql_server.engines import base
+from kvql_server.engines.hashtable.maintenance.bulk import GivenUp
 from kvql_server.engines.hashtable.persistence import merges
-from kvql_server.engines.hashtable.upkeep.bulk import GivenUp
 
 if TYPE_CHECKING:
     from kvql_server.engines.bulk import Bulk, SortedWrites
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class ProgramHost:
-    """Implements ``upkeep.bulk.Host``. None of its coroutines suspends."""
+    """Implements ``maintenance.bulk.Host``. None of its coroutines suspends."""
 
     def __init__(
         self,

@@ -14,7 +14,7 @@ from kvql_server.engines.hashtable.multiprocess.following import Following
 
 
 class SharedAccess:
-    """Implements ``upkeep.program.Access``."""
+    """Implements ``maintenance.program.Access``."""
 
     def __init__(self, following: Following, sharing: writers.Sharing) -> None:
         self._following = following

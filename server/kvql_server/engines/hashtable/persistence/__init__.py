@@ -1,4 +1,4 @@
-"""Save the tables to files, so that the log before them can be removed. This package knows how; ``upkeep`` decides
+"""Save the tables to files, so that the log before them can be removed. This package knows how; ``maintenance`` decides
 when.
 
 There are two ways. ``checkpoints`` writes all pairs to one file, for etcd. ``layers`` writes only the changes, for a

@@ -1,7 +1,7 @@
 """Save a store in a folder as layers, and keep its MANIFEST.
 
 This module takes no lock. Call the methods that write only while nobody else changes MANIFEST: in a program inside
-``upkeep.program.Access.changing``, and in a server in its worker. If one fails, the log still has all commits.
+``maintenance.program.Access.changing``, and in a server in its worker. If one fails, the log still has all commits.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
-"""Compact (*merge*) layers in steps. ``upkeep.rules`` decides when, and ``lsm.choosing`` which layers. The rule for
-locks in ``persistence.layers`` applies."""
+"""Compact (*merge*) layers in steps. ``maintenance.rules`` decides when, and ``lsm.choosing`` which layers. The rule
+for locks in ``persistence.layers`` applies."""
 
 from __future__ import annotations
 

@@ -6,8 +6,8 @@ import random
 import pytest
 from kvql_server.engines.disk import held_files
 from kvql_server.engines.hashtable import assembly
+from kvql_server.engines.hashtable.maintenance import rules
 from kvql_server.engines.hashtable.persistence import gradual, merges
-from kvql_server.engines.hashtable.upkeep import rules
 from kvql_server.frontends import local
 from kvql_server.system.clock import SystemClock
 

@@ -1,4 +1,5 @@
-"""Commit very many writes as layers, without the log and the tables. ``lsm.bulk`` writes the files.
+"""Commit a very large number of writes directly as layers, bypassing the log and the in-memory tables. ``lsm.bulk``
+writes the files.
 
 The commit is durable when MANIFEST names its layers (``LayerSaver.switch_to``). Programs and servers take the same
 steps. Their *hosts* differ in how they keep other writers away: ``multiprocess.bulk`` and ``server_bulk``.

@@ -1,6 +1,8 @@
-"""Choose the next job of upkeep, for programs and servers alike. This module touches no file and reads no clock.
+"""Choose the next maintenance job, for embedded stores and servers alike. This module touches no file and reads no
+clock.
 
-To add a rule, change the function of its job. ``tests/server/engines/hashtable/upkeep/test_rules.py`` needs no disk.
+To add a rule, change the function of its job. ``tests/server/engines/hashtable/maintenance/test_rules.py`` needs no
+disk.
 """
 
 from __future__ import annotations

@@ -21,9 +21,9 @@ from kvql_server.engines.hashtable.lsm.file import Damaged
 from kvql_server.engines.hashtable.lsm.stored_index import StoredEntries
 
 if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.maintenance.worker import Work
     from kvql_server.engines.hashtable.store import Store
     from kvql_server.engines.hashtable.table import Table
-    from kvql_server.engines.hashtable.upkeep.worker import Work
     from kvql_server.engines.index_entries import Index
 
 IDLE_US: Final = 150_000

@@ -1,4 +1,4 @@
-"""Give jobs to a server's worker, one at a time, and let VACUUM wait for its own."""
+"""Give maintenance jobs to a server's worker one at a time, and let VACUUM wait for its own job."""
 
 from __future__ import annotations
 
@@ -13,6 +13,9 @@ from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.wal import WriteAheadLog
+
+_LOGGER_NAME: Final = "kvql_server.engines.hashtable.upkeep.worker"
+"""The module's former name, which logging configurations may refer to."""
 
 Work: TypeAlias = Callable[[], object]
 
@@ -64,7 +67,7 @@ class Worker:
         self._attempts.error = reason
         is_expected = isinstance(error, OSError | base.EngineError)
         message = "the checkpoint of %s failed; the log still contains all commits: %s"
-        logger(__name__).error(message, path, reason, exc_info=None if is_expected else error)
+        logger(_LOGGER_NAME).error(message, path, reason, exc_info=None if is_expected else error)
 
     # ── VACUUM ────────────────────────────────────────────────────────────────────────────────────────────────
 

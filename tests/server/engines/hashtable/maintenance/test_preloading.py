@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 from kvql_server.engines.base import Put
 from kvql_server.engines.hashtable import assembly, resident
-from kvql_server.engines.hashtable.upkeep import preloading
+from kvql_server.engines.hashtable.maintenance import preloading
 from kvql_server.engines.index_entries import Definition
 from kvql_server.system.clock import ManualClock
 

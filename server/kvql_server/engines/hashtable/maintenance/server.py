@@ -1,4 +1,5 @@
-"""Run the upkeep of a server on a folder. Its worker saves, merges and loads while the event loop answers requests.
+"""Run maintenance for a server whose store is in a folder. Its worker saves, merges and loads while the event loop
+answers requests.
 
 Once the store is open, only the worker and the last step of a bulk commit change MANIFEST.
 """
@@ -17,15 +18,15 @@ from msgspec.structs import replace
 
 from kvql_server.engines import base
 from kvql_server.engines.hashtable.lsm import choosing
+from kvql_server.engines.hashtable.maintenance import is_working, rules, tend_tables
+from kvql_server.engines.hashtable.maintenance.preloading import Preloader
+from kvql_server.engines.hashtable.maintenance.rules import Job, State
+from kvql_server.engines.hashtable.maintenance.scheduling_inputs import LOOK_US, log_size, observe
+from kvql_server.engines.hashtable.maintenance.server_bulk import ServerHost
+from kvql_server.engines.hashtable.maintenance.worker import Work, Worker
 from kvql_server.engines.hashtable.persistence import erasing, merges
 from kvql_server.engines.hashtable.persistence.layers import LayerSaver
 from kvql_server.engines.hashtable.persistence.room import WORTH_BYTES
-from kvql_server.engines.hashtable.upkeep import is_working, rules, tend_tables
-from kvql_server.engines.hashtable.upkeep.observing import LOOK_US, log_size, observe
-from kvql_server.engines.hashtable.upkeep.preloading import Preloader
-from kvql_server.engines.hashtable.upkeep.rules import Job, State
-from kvql_server.engines.hashtable.upkeep.server_bulk import ServerHost
-from kvql_server.engines.hashtable.upkeep.worker import Work, Worker
 
 BEHIND: Final = 2
 """If the log is so many times as long as a save needs, the worker no longer rests. At twice this length, bulk writes

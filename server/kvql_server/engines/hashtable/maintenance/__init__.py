@@ -1,7 +1,7 @@
 """Decide when a store saves, merges and erases, and run that work.
 
-``observing`` describes the store as plain values. ``rules.next_job`` chooses a job from them, and touches no file. A
-*runner* carries the job out with the functions of ``persistence``:
+``scheduling_inputs`` describes the store as plain values. ``rules.next_job`` chooses a job from them, and touches no
+file. A *runner* carries the job out with the functions of ``persistence``:
 
 - ``program`` runs it between two statements, within a budget of bytes. Among small writes, it spreads each step of a
   merge over many statements (``persistence.gradual``).
@@ -32,7 +32,7 @@ from kvql_server.engines import base
 from kvql_server.engines.hashtable.store import UPKEEP_STEPS
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.upkeep.bulk import Host
+    from kvql_server.engines.hashtable.maintenance.bulk import Host
     from kvql_server.engines.hashtable.wal import WriteAheadLog
 
 

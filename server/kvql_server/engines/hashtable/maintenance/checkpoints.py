@@ -1,4 +1,5 @@
-"""Run the upkeep of a store with checkpoints. Its only job is to save, which also erases all that has ended."""
+"""Run maintenance for a store that is saved as checkpoints. Its only job is to save, which also erases all that has
+ended."""
 
 from __future__ import annotations
 
@@ -6,10 +7,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from kvql_server.engines import base
+from kvql_server.engines.hashtable.maintenance import is_working, rules, tend_tables
+from kvql_server.engines.hashtable.maintenance.rules import Job, LogSize, State
+from kvql_server.engines.hashtable.maintenance.worker import Work, Worker
 from kvql_server.engines.hashtable.persistence.checkpoints import CheckpointSaver
-from kvql_server.engines.hashtable.upkeep import is_working, rules, tend_tables
-from kvql_server.engines.hashtable.upkeep.rules import Job, LogSize, State
-from kvql_server.engines.hashtable.upkeep.worker import Work, Worker
 
 
 class CheckpointRunner:

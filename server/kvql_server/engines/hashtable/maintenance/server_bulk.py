@@ -1,4 +1,4 @@
-"""Host bulk commits on a server, while other clients go on reading and committing.
+"""Run bulk commits on a server, while other clients keep reading and committing.
 
 The worker writes the layers of the large namespaces before the revision is known. The commit gives up if one of these
 changes meanwhile. Only the last step blocks the event loop: it saves the newest commits, adds the few other writes,
@@ -19,10 +19,10 @@ from kvql_server.engines import base
 from kvql_server.engines.bulk import Bulk, SortedWrites
 from kvql_server.engines.hashtable.lsm.bulk import BulkGuards, BulkLayer
 from kvql_server.engines.hashtable.lsm.stack import Stack
+from kvql_server.engines.hashtable.maintenance.bulk import GivenUp
+from kvql_server.engines.hashtable.maintenance.worker import Worker
 from kvql_server.engines.hashtable.persistence import merges
 from kvql_server.engines.hashtable.persistence.layers import LayerSaver
-from kvql_server.engines.hashtable.upkeep.bulk import GivenUp
-from kvql_server.engines.hashtable.upkeep.worker import Worker
 
 T = TypeVar("T")
 

@@ -24,15 +24,18 @@ from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.hashtable.lsm.index_build import IndexBuild, Pass
 from kvql_server.engines.hashtable.lsm.stored_index import section_name
+from kvql_server.engines.hashtable.maintenance import scheduling_inputs
+from kvql_server.engines.hashtable.maintenance.pending_index import PendingIndex
 from kvql_server.engines.hashtable.persistence import new_indexes
-from kvql_server.engines.hashtable.upkeep import observing
-from kvql_server.engines.hashtable.upkeep.pending_index import PendingIndex
 from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.persistence.layers import LayerSaver
     from kvql_server.engines.index_builds import BuildRequest, Locks, Work
     from kvql_server.engines.index_entries import Index
+
+_LOGGER_NAME: Final = "kvql_server.engines.hashtable.upkeep.indexes"
+"""The module's former name, which logging configurations may refer to."""
 
 FEW_CHANGES: Final = 256
 """The number of changed pairs that can be handled while writers wait."""
@@ -74,7 +77,7 @@ class IndexBuilder:
 
     def is_large(self, namespace: str) -> bool:
         table = self._host.saver.store.tables.get(namespace)
-        return table is not None and table.weight >= observing.NEW_INDEX_PAIRS
+        return table is not None and table.weight >= scheduling_inputs.NEW_INDEX_PAIRS
 
     def _suits(self, request: BuildRequest) -> bool:
         saver = self._host.saver
@@ -266,7 +269,7 @@ class IndexBuilder:
         finally:
             if not threads.is_on:  # the job may not have got its lock; a server's job runs even if nobody waits for it
                 _finish(pending)
-        if in_memory and (observing.has_new_index(self._host.saver) or any(map(self._is_missing, in_memory))):
+        if in_memory and (scheduling_inputs.has_new_index(self._host.saver) or any(map(self._is_missing, in_memory))):
             await self._host.save_log(base.at_once)
 
     def _is_missing(self, index: Index) -> bool:
@@ -317,4 +320,4 @@ def _unless_out_of_space() -> Iterator[None]:
     except errors.Error as e:
         if e.sqlstate not in _NO_TEMPORARY_SPACE:
             raise
-        logger(__name__).info("building an index in memory instead of on disk: %s", e)
+        logger(_LOGGER_NAME).info("building an index in memory instead of on disk: %s", e)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from kvql_server.engines.hashtable.upkeep import rules
-from kvql_server.engines.hashtable.upkeep.rules import (
+from kvql_server.engines.hashtable.maintenance import rules
+from kvql_server.engines.hashtable.maintenance.rules import (
     CLOSING_PROGRAM,
     CLOSING_SERVER,
     PROGRAM,

@@ -1,12 +1,13 @@
-"""Describe a store with layers for ``rules``. Each runner adds what only it knows, such as its timers."""
+"""Describe the state of a store with layers as plain values, for ``rules``. Each runner adds what only it knows, such
+as its timers."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines.hashtable.lsm import stored_index
+from kvql_server.engines.hashtable.maintenance.rules import LogSize, State
 from kvql_server.engines.hashtable.persistence import erasing
-from kvql_server.engines.hashtable.upkeep.rules import LogSize, State
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.persistence.layers import LayerSaver

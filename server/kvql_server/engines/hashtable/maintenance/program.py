@@ -1,4 +1,4 @@
-"""Run the upkeep of a program: in the caller's thread, between two statements, and within a budget of bytes.
+"""Run maintenance in embedded mode: in the caller's thread, between two statements, and within a budget of bytes.
 
 To take a lock, ``Access`` may have to read the store again, and then swaps in a new saver. So never keep a saver in a
 variable across one of its calls.
@@ -15,18 +15,18 @@ from msgspec.structs import replace
 from kvql_server.engines import base, threads
 from kvql_server.engines.disk.files import SparingFiles
 from kvql_server.engines.disk.log import FULL
+from kvql_server.engines.hashtable.maintenance import is_working, rules, write_queue
+from kvql_server.engines.hashtable.maintenance.rules import Job, State
+from kvql_server.engines.hashtable.maintenance.scheduling_inputs import LOOK_US, log_size, observe
 from kvql_server.engines.hashtable.persistence import erasing, merges
 from kvql_server.engines.hashtable.persistence.erasing import ALL
 from kvql_server.engines.hashtable.persistence.room import WORTH_BYTES
 from kvql_server.engines.hashtable.store import UPKEEP_STEPS
-from kvql_server.engines.hashtable.upkeep import is_working, rules, write_queue
-from kvql_server.engines.hashtable.upkeep.observing import LOOK_US, log_size, observe
-from kvql_server.engines.hashtable.upkeep.rules import Job, State
 
 if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.maintenance.bulk import Host
     from kvql_server.engines.hashtable.persistence.layers import LayerSaver
     from kvql_server.engines.hashtable.table import Table
-    from kvql_server.engines.hashtable.upkeep.bulk import Host
 
 CALL_BYTES: Final = 2 << 20
 """One call of a program that has written so many bytes of log saves them before it returns."""
