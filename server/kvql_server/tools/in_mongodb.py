@@ -21,7 +21,7 @@ from kvql_server.engines import base, mongodb, opening
 from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.index_entries import Definition
-from kvql_server.engines.mongodb import address, loading
+from kvql_server.engines.mongodb import address, initial_load
 from kvql_server.engines.mongodb.database import patiently
 from kvql_server.engines.mongodb.log import SKEW_US
 from kvql_server.request.shared_locks.records import PREFIX as LOCKS
@@ -103,7 +103,7 @@ async def copy(source: str, to: str, show: Show, warn: Callable[[Sequence[str]],
         transaction = stack.enter_context(closing(Transaction(engine, "", tracked=False, read_only=True)))
         pages = _Pages(transaction, [name for name, *_ in engine.usage()], show)
         if to.startswith(MONGODB):
-            store = await loading.fill(database, transaction.revision, transaction.time, pages.read, warn)
+            store = await initial_load.fill(database, transaction.revision, transaction.time, pages.read, warn)
         else:
             read = ((storage, page) async for storage, _, page in pages.read())
             await new_folder.write(folder, transaction.revision, transaction.time, pages.storages, read)

@@ -4,8 +4,9 @@ One collection, the log, orders all commits: a commit is the insert of the next 
 number of a record, its *slot*. The sharded collections ``pairs`` and ``history`` are derived from the log afterwards.
 
 ``records`` has the format, and ``database`` the calls that reach MongoDB through ``driver``. Each server keeps the
-newest records in its ``window``, which ``log`` fills. ``reading`` combines the window with the collections. A ``draft``
-judges guards and makes a group of commits, the ``sequencer`` appends it, and ``applying`` writes the collections.
+newest records in its ``recent_log_cache``, which ``log`` fills. ``reading`` combines the window with the collections. A
+*draft* (``commit_validation``) judges guards and makes a group of commits, the ``sequencer`` appends it, and
+``applying`` writes the collections.
 """
 
 from __future__ import annotations

@@ -16,9 +16,9 @@ from kvql_server.engines.mongodb.database import Pair, Replaced
 from kvql_server.engines.mongodb.filtering import fields_of
 from kvql_server.engines.mongodb.log import Log
 from kvql_server.engines.mongodb.reading import breathe
+from kvql_server.engines.mongodb.recent_log_cache import Logged, logged, weight
 from kvql_server.engines.mongodb.records import Record, State, encode, packed
 from kvql_server.engines.mongodb.sequencer import Sequencer
-from kvql_server.engines.mongodb.window import Logged, logged, weight
 
 HELP_AFTER_S: Final = 10.0
 """The sequencer's server helps after this time, the others after four times as long. If MongoDB is only slow, each

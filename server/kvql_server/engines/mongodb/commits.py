@@ -9,8 +9,8 @@ from kvql_server.engines import definitions
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Removed, RowFacts, Summary, WholeEntry
 from kvql_server.engines.mongodb.database import Choice, patiently
 from kvql_server.engines.mongodb.reading import Reader, States
+from kvql_server.engines.mongodb.recent_log_cache import Logged, logged
 from kvql_server.engines.mongodb.records import State, span_of
-from kvql_server.engines.mongodb.window import Logged, logged
 
 _PLACES_MAX: Final = 50_000
 """If the commits have changed more places, these are found by a scan."""

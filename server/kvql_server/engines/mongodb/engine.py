@@ -21,18 +21,18 @@ from kvql_server.engines.history_limits import HistoryLimit
 from kvql_server.engines.interests import Interest
 from kvql_server.engines.mongodb import database, records
 from kvql_server.engines.mongodb.applying import Applier
+from kvql_server.engines.mongodb.cached_reads import InMemory
+from kvql_server.engines.mongodb.commit_validation import Draft
 from kvql_server.engines.mongodb.database import Database, Header, patiently, started
-from kvql_server.engines.mongodb.drafts import Draft
-from kvql_server.engines.mongodb.in_memory import InMemory
 from kvql_server.engines.mongodb.indexes import HIDDEN, Move, Stored, StoredIndexes
 from kvql_server.engines.mongodb.log import Log, check_clock
 from kvql_server.engines.mongodb.reading import Reader
+from kvql_server.engines.mongodb.recent_log_cache import Logged, Window
 from kvql_server.engines.mongodb.records import EMPTY, FORMAT, NEVER, Checkpoint, Record, encode, plus, span_of
 from kvql_server.engines.mongodb.sequencer import CLAIM_S, Proposal, Sequencer
 from kvql_server.engines.mongodb.snapshots import Snapshot
 from kvql_server.engines.mongodb.upkeep import Upkeep
 from kvql_server.engines.mongodb.watching import Watches
-from kvql_server.engines.mongodb.window import Logged, Window
 from kvql_server.engines.peers import PROVISIONAL, Alone, Send, too_large
 from kvql_server.engines.row_layouts import Scrub
 from kvql_server.engines.sizes import value_bytes

@@ -15,8 +15,8 @@ from typing import Any, Final, NoReturn, TypeVar
 
 from kvql_server.engines import base
 from kvql_server.engines.mongodb.database import RESTORED, Database, Gathered, patiently
+from kvql_server.engines.mongodb.recent_log_cache import KEPT_BYTES, Logged, Window
 from kvql_server.engines.mongodb.records import Record
-from kvql_server.engines.mongodb.window import KEPT_BYTES, Logged, Window
 from kvql_server.system.clock import Clock
 
 T = TypeVar("T")

@@ -18,8 +18,8 @@ from kvql_server.engines.base import WholeEntry
 from kvql_server.engines.mongodb.applying import pair_of
 from kvql_server.engines.mongodb.database import Choice, Replaced, patiently
 from kvql_server.engines.mongodb.log import Log
+from kvql_server.engines.mongodb.recent_log_cache import logged
 from kvql_server.engines.mongodb.records import Record, edited, encode, packed, span_of, state_of, storage_of
-from kvql_server.engines.mongodb.window import logged
 from kvql_server.engines.row_layouts import Scrub
 from kvql_server.engines.sizes import value_bytes
 

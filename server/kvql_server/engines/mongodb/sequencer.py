@@ -24,8 +24,8 @@ from kvql_server.engines import base
 from kvql_server.engines.mongodb import database
 from kvql_server.engines.mongodb.database import Gathered
 from kvql_server.engines.mongodb.log import Log
+from kvql_server.engines.mongodb.recent_log_cache import Logged, weight
 from kvql_server.engines.mongodb.records import NEVER, RECORD_BYTES, Group, Record, Span, encode
-from kvql_server.engines.mongodb.window import Logged, weight
 from kvql_server.engines.peers import Send
 
 _LOG: Final = logging.getLogger("kvql.server")

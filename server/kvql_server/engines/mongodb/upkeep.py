@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines import base
 from kvql_server.engines.mongodb import reading, scrubbing
+from kvql_server.engines.mongodb.commit_validation import Draft
 from kvql_server.engines.mongodb.database import Gathered, patiently, started
-from kvql_server.engines.mongodb.drafts import Draft
 from kvql_server.engines.mongodb.indexes import HIDDEN
 from kvql_server.engines.mongodb.records import EVERYWHERE, NEVER, encode, span_of, storage_of
 from kvql_server.engines.mongodb.sequencer import Proposal

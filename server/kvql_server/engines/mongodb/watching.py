@@ -10,8 +10,8 @@ from kvql_server.engines import base
 from kvql_server.engines.base import Change, Commit, Removed, WholeEntry
 from kvql_server.engines.mongodb.database import Choice, patiently, started
 from kvql_server.engines.mongodb.reading import Reader
+from kvql_server.engines.mongodb.recent_log_cache import Logged, logged
 from kvql_server.engines.mongodb.records import Record, span_of
-from kvql_server.engines.mongodb.window import Logged, logged
 from kvql_server.engines.sizes import pair_bytes
 
 T = TypeVar("T")

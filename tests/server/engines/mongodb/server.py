@@ -54,10 +54,10 @@ PLANTED = {
 
 if __name__ == "__main__":
     clocks.set_wrong(float(sys.argv[1]), float(sys.argv[2]))
-    from kvql_server.engines.mongodb import engine, log, reading, upkeep, window
+    from kvql_server.engines.mongodb import engine, log, reading, recent_log_cache, upkeep
     from kvql_server.main import main
 
-    window.KEPT_BYTES, window.CACHE_BYTES = 200_000, 20_000
+    recent_log_cache.KEPT_BYTES, recent_log_cache.CACHE_BYTES = 200_000, 20_000
     engine.MongoEngine.longest_us, upkeep.DELETE_US, reading.GRACE_US = 180_000_000, 90_000_000, 10_000_000
     log.SKEW_US = 10**15  # no guarantee but the time of expiry may depend on the clocks
     PLANTED.get(sys.argv[3], lambda: None)()

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 from kvql_server.engines import mongodb as package
-from kvql_server.engines.mongodb import window
+from kvql_server.engines.mongodb import recent_log_cache
 
 from tests.repetitions import IN_SOAK
 from tests.server.engines.history_conformance import HistoryConformance
@@ -39,7 +39,7 @@ LARGE = (
 class Cases(IndexConformance, HistoryConformance):
     @pytest.fixture(autouse=True)
     def _small_window(self, monkeypatch):
-        monkeypatch.setattr(window, "KEPT_BYTES", 0)
+        monkeypatch.setattr(recent_log_cache, "KEPT_BYTES", 0)
 
     locals().update({f"test_{name}": None for names in DIFFERENT.values() for name in names})
 

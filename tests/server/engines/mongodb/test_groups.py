@@ -8,7 +8,7 @@ import pymongo
 import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines.disk.log import Log
-from kvql_server.engines.mongodb import database, drafts
+from kvql_server.engines.mongodb import commit_validation, database
 from kvql_server.engines.mongodb.engine import MongoEngine
 from kvql_server.executor import Executor, Lane
 from kvql_server.executor.transactions import groups
@@ -133,7 +133,7 @@ async def on_fake():
 
 async def test_a_group_that_is_too_large_is_cut(on_fake, monkeypatch):
     monkeypatch.setattr(groups, "LONG_S", 1000)
-    monkeypatch.setattr(drafts, "RECORD_BYTES", 1000)
+    monkeypatch.setattr(commit_validation, "RECORD_BYTES", 1000)
     assert [one.revision for one in await on_fake[1]()] == [2, 3, 4, 5, 6]
 
 

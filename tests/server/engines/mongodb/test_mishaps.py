@@ -18,7 +18,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from kvql_server.engines import base
 from kvql_server.engines import mongodb as package
 from kvql_server.engines.base import Put
-from kvql_server.engines.mongodb import driver, engine, log, records, window
+from kvql_server.engines.mongodb import driver, engine, log, recent_log_cache, records
 from kvql_server.engines.mongodb.database import Silent
 from kvql_server.engines.mongodb.engine import MongoEngine
 from kvql_server.system import exits
@@ -191,7 +191,7 @@ async def check_a_restore(opened, url, database, name):
 @real
 @pytest.mark.parametrize("name", ["log", "pairs", "history", "store"])
 async def test_a_collection_that_is_restored_is_not_touched(opened, mongodb, monkeypatch, name):
-    monkeypatch.setattr(window, "KEPT_BYTES", 0)
+    monkeypatch.setattr(recent_log_cache, "KEPT_BYTES", 0)
     with new_database(mongodb) as (url, database):
         await check_a_restore(opened, url, database, name)
         assert await values(await opened(url)) == {"k": 1}

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 from kvql_server.engines import base
 from kvql_server.engines.base import Absent, Conflict, Put, RangeUnchanged, Transaction, Unchanged
-from kvql_server.engines.mongodb import applying, database, engine, sequencer, upkeep, window
+from kvql_server.engines.mongodb import applying, database, engine, recent_log_cache, sequencer, upkeep
 from kvql_server.system.clock import SystemClock
 
 from tests.repetitions import enough
@@ -21,8 +21,8 @@ from tests.server.engines.mongodb.fake import LATE, Connection, FakeMongo, Fault
 
 @pytest.fixture(autouse=True)
 def _quickly(monkeypatch):
-    monkeypatch.setattr(window, "KEPT_BYTES", 10_000)
-    monkeypatch.setattr(window, "CACHE_BYTES", 500)
+    monkeypatch.setattr(recent_log_cache, "KEPT_BYTES", 10_000)
+    monkeypatch.setattr(recent_log_cache, "CACHE_BYTES", 500)
     monkeypatch.setattr(upkeep, "APPLY_S", 0.005)
     monkeypatch.setattr(sequencer, "_AVOIDED_S", 0.005)
     monkeypatch.setattr(applying, "HELP_AFTER_S", 0.05)

@@ -7,7 +7,7 @@ import random
 import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines import opening
-from kvql_server.engines.mongodb import drafts, reading, window
+from kvql_server.engines.mongodb import commit_validation, reading, recent_log_cache
 from kvql_server.engines.mongodb.database import Choice
 from kvql_server.engines.mongodb.records import EVERYWHERE, NEVER, encode, span_of, storage_of
 from kvql_server.executor import Executor, Lane, Pages
@@ -69,7 +69,7 @@ class Asking:
 @pytest.fixture
 async def sessions(connect, monkeypatch):  # noqa: F811 - the fixture
     """Return a session on the hash tables, and two on one store in MongoDB."""
-    monkeypatch.setattr(window, "KEPT_BYTES", 0)
+    monkeypatch.setattr(recent_log_cache, "KEPT_BYTES", 0)
     clock = ManualClock()
     engines = await meeting([connect(), connect()], clock)
     made = [Asking(Executor(engine, clock)) for engine in (opening.in_memory(clock), *engines)]
@@ -340,7 +340,9 @@ async def test_the_index_of_a_dropped_column_is_erased_with_it(sessions, compare
 @pytest.mark.parametrize("connect", ["fake"], indirect=True)
 @pytest.mark.parametrize("first", ["commit", "upkeep", "drop"])
 async def test_upkeep_does_not_empty_an_index_that_is_committed_meanwhile(sessions, monkeypatch, first):
-    monkeypatch.setattr(window, "KEPT_BYTES", 1 << 20)  # so the builder can commit although the horizon has passed it
+    monkeypatch.setattr(
+        recent_log_cache, "KEPT_BYTES", 1 << 20
+    )  # so the builder can commit although the horizon has passed it
     _, asked, builder = sessions
     engine, other = [one.executor.engine for one in sessions[1:]]
     await asked(TABLE.replace("300", "12"))
@@ -388,7 +390,7 @@ async def test_erasing_a_column_keeps_the_other_values_of_a_record(sessions, com
 
     async def last_changes():
         found, _ = await engine.log.database.records_of("main", engine.window.changed("main") - 1, NEVER)
-        *_, changes = window.logged(found[0])[-1].decoded.commits[-1]
+        *_, changes = recent_log_cache.logged(found[0])[-1].decoded.commits[-1]
         return {change.place: repr(change) for change in changes}
 
     before = await last_changes()
@@ -403,7 +405,7 @@ async def test_erasing_a_column_keeps_the_other_values_of_a_record(sessions, com
 async def test_a_change_that_is_too_large_names_a_way(sessions, monkeypatch):
     _, asked, _ = sessions
     await asked(TABLE)
-    monkeypatch.setattr(drafts, "RECORD_BYTES", 30_000)
+    monkeypatch.setattr(commit_validation, "RECORD_BYTES", 30_000)
     for change, hint, way in [
         (
             "ALTER TABLE t ALTER a TYPE text",
@@ -435,7 +437,7 @@ async def test_an_undo_of_drop_column_that_is_too_large_names_a_way(sessions, mo
     await asked("ALTER TABLE t DROP a")
     rows, _ = await asked("SELECT max(key.revision) FROM t")
     drop = int(rows.strip("[(,)]"))
-    monkeypatch.setattr(drafts, "RECORD_BYTES", 30_000)
+    monkeypatch.setattr(commit_validation, "RECORD_BYTES", 30_000)
     sqlstate, _, hint = await asked(f"RESTORE REVISION {drop}")
     assert sqlstate == "53400" and "UPDATE … FROM (SELECT … AS OF …)" in hint
     await asked("ALTER TABLE t ADD a int")

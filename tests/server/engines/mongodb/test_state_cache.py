@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from kvql_server.engines.base import Put, Transaction, Unusable, WholeEntry
-from kvql_server.engines.mongodb import window
+from kvql_server.engines.mongodb import recent_log_cache
 from kvql_server.engines.mongodb.engine import MongoEngine
 from kvql_server.engines.mongodb.state_cache import StateCache
 from kvql_server.system.clock import SystemClock
@@ -33,7 +33,7 @@ def test_the_least_recently_used_state_leaves():
 @pytest.mark.parametrize(("setting", "cached"), [("1MB", 2), ("64MB", 80)])
 async def test_its_size_follows_the_setting(monkeypatch, setting, cached):
     monkeypatch.setenv("KVQL_MEMORY_BYTES", setting)
-    monkeypatch.setattr(window, "KEPT_BYTES", 0)
+    monkeypatch.setattr(recent_log_cache, "KEPT_BYTES", 0)
     engine = await MongoEngine.open(Connection(FakeMongo(), Faults()), SystemClock())
     keys = [str(number) for number in range(80)]  # 24 MB
     try:

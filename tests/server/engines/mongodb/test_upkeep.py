@@ -9,7 +9,7 @@ from kvql_server.engines import base
 from kvql_server.engines import mongodb as package
 from kvql_server.engines.base import Clear, Delete, Put
 from kvql_server.engines.index_entries import Definition
-from kvql_server.engines.mongodb import window
+from kvql_server.engines.mongodb import recent_log_cache
 from kvql_server.engines.mongodb.database import Choice
 from kvql_server.engines.mongodb.engine import MongoEngine
 from kvql_server.engines.mongodb.records import EVERYWHERE, NEVER
@@ -53,7 +53,7 @@ def connect(request):
 
 @pytest.fixture
 async def store(connect, monkeypatch):
-    monkeypatch.setattr(window, "KEPT_BYTES", 0)
+    monkeypatch.setattr(recent_log_cache, "KEPT_BYTES", 0)
     made = await Store().open(connect)
     await made.other.chores.stop()
     yield made

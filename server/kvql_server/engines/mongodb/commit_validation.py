@@ -1,4 +1,4 @@
-"""Judge the guards of transactions at one revision, and make a group of their commits.
+"""Validate transactions against one revision, and combine their commits into a group.
 
 A draft notes every place and range that it has looked at. The sequencer refuses the group if a later record has
 written one of them, and the engine then makes a new draft. Until then, revisions are provisional, and times are 0.

@@ -1,4 +1,4 @@
-"""Keep the newest records of the log in memory, with the figures that follow from all records.
+"""Cache the newest records of the log in memory (the *window*), along with the statistics derived from all records.
 
 The collections contain every change up to ``floor``, and perhaps later ones. All later changes are in the window. To
 follow a record costs little, because only its places are indexed; its values are decoded when somebody needs them.

@@ -6,7 +6,7 @@ from typing import Any, NoReturn
 
 from kvql_server.engines.base import Entry, WholeEntry
 from kvql_server.engines.errors import Unusual
-from kvql_server.engines.mongodb.window import Window
+from kvql_server.engines.mongodb.recent_log_cache import Window
 
 
 class InMemory:
