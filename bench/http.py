@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from kvql_server.executor.meter import Meter
+from kvql_server.executor.statement_metrics import Meter
 from kvql_server.system.figures import Figures
 
 import kvql

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, nullcontext
 
 import pytest
-from kvql_server.executor.transactions.blocks import ReadCommitted
+from kvql_server.executor.transactions.locking_and_retry import ReadCommitted
 from kvql_server.frontends.local.write_turn import WriteTurn
 
 import kvql

@@ -5,7 +5,8 @@ Read the modules in this order:
 - ``executor`` takes a request, resolves its names, chooses a *scope* for it, and counts it in the metrics.
 - ``handlers`` has one record for each command: its function in ``statements``, and the steps that it needs.
 - ``lifecycle`` is the life of every statement: begin, run, check and count, lock, commit.
-- The scope carries out the steps that differ: ``autocommit`` outside BEGIN … COMMIT, and ``in_block`` inside.
+- The scope carries out the steps that differ: ``autocommit`` outside BEGIN … COMMIT, and ``in_explicit_transaction``
+  inside.
 - ``retry_policy`` decides from plain values when a statement is repeated, blocks other writers, or runs alone.
 - ``interface`` describes the executor to its parts, which never import ``executor`` itself.
 
@@ -27,11 +28,11 @@ gets ``UPDATE shop SET n = n + 1 WHERE key = 'a'``, while an open transaction ha
 5. The second attempt still has the lock. It reads 5, and commits 6. Then the scope releases the lock.
 
 Inside BEGIN … COMMIT, step 3 tests the guards itself. Only this statement is undone and repeated, on a newer snapshot
-(``blocks``), and the lock stays until the transaction ends (``transactions``).
+(``locking_and_retry``), and the lock stays until the transaction ends (``transactions``).
 
 Two kinds of write commit without ``lifecycle``: those on the ``fast_path``, and runs (``autocommit_writes``). The
 docstring of ``lifecycle.finish_write`` lists the writes that they accept. Every commit of a statement passes
-``admission``. No frontend commits. Modules that only some statements need are loaded through ``on_demand``.
+``commit_admission``. No frontend commits. Modules that only some statements need are loaded through ``on_demand``.
 """
 
 from kvql.support.stepping import step

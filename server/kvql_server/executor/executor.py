@@ -24,11 +24,11 @@ from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.executor import handlers, lifecycle, on_demand
 from kvql_server.executor.handlers import HANDLERS, NO_NEEDS, Steps
-from kvql_server.executor.limits.admission import Admission
+from kvql_server.executor.limits.commit_admission import Admission
 from kvql_server.executor.limits.space import Space
 from kvql_server.executor.locking.write_block import LOOK_S, Hold
-from kvql_server.executor.meter import Meter
 from kvql_server.executor.prepared.fast_path import FastPath
+from kvql_server.executor.statement_metrics import Meter
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call, Statement
@@ -173,7 +173,7 @@ class Executor:
         if command is not None and COMMANDS[command].as_of and on_demand.as_of.is_asked(call.request, command):
             await on_demand.time_slices.expiry(call)  # an earlier state could still show the expired pairs
         if transaction is not None:
-            return await on_demand.in_block.carry_out(call, command, steps, self.statement)
+            return await on_demand.in_explicit_transaction.carry_out(call, command, steps, self.statement)
         if command is not None and lane.account is not None and lane.account.rows_max is not None:
             on_demand.reversibility.check_request(call, command)
         if call.request.language >= WITH_PREFIXES:
@@ -182,7 +182,7 @@ class Executor:
             await self.tick()
         if not (call.request.resolves or lane.path.is_active):
             return await self._outside_block(call, command, steps)
-        name_notices = await on_demand.naming.resolve_alone(call)
+        name_notices = await on_demand.schema_hooks.resolve_alone(call)
         result = await self._outside_block(call, command, steps)
         result.notices += name_notices
         return result
@@ -236,7 +236,7 @@ class Executor:
         writes = COMMANDS[command].writes
         if mode == pb.MODE_EXPLAIN_ANALYZE and HANDLERS[command].commits == "purge":
             return await self._write(call, command)  # it really purges, so it must wait for the erasure
-        statement = on_demand.modes.applied(self.statement(command, mode), mode, command)
+        statement = on_demand.explain_dry_run.applied(self.statement(command, mode), mode, command)
         if call.request.idempotency_key and writes:
             raise errors.error(errors.NOT_SUPPORTED, "EXPLAIN and DRY RUN cannot be used with an idempotency key")
         if mode == pb.MODE_EXPLAIN_ANALYZE and writes:
@@ -345,9 +345,9 @@ class Executor:
         """Delete some old data: dropped namespaces that can no longer be restored, and history if the store is too
         large. Returns whether there is more to delete now."""
         if self.sessions.temporary.is_due:
-            from kvql_server.executor.commands import sweeping
+            from kvql_server.executor.commands import temp_schema_cleanup
 
-            if await sweeping.sweep(self):
+            if await temp_schema_cleanup.sweep(self):
                 return True
         sweeps_members &= self.hold.call is None  # a sweep would make the bulk commit of the holder fail again
         if sweeps_members and self.catalog.has_collections and await self.sweeper.step(self.clock.now()):

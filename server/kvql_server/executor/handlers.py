@@ -244,7 +244,7 @@ async def _through_views(statement: Statement, transaction: Transaction, call: C
 def _defining(statement: Statement, transaction: Transaction, call: Call) -> Awaitable[Result]:
     if not call.lane.path.temporary and not on_demand.contents.names_an_enum(call.request):
         return statement(transaction, call)
-    return on_demand.naming.define(statement, transaction, call)
+    return on_demand.schema_hooks.define(statement, transaction, call)
 
 
 def _with_effects(

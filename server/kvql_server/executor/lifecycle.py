@@ -110,11 +110,11 @@ async def finish_write(transaction: Transaction, call: Call, result: Result, *, 
         await transaction.check_unique(call.work.turn)
     if writes := transaction.statement_writes:
         result.notices += writes.notices
-        changes = await on_demand.counting.changes_of(transaction, call)
+        changes = await on_demand.change_counts.changes_of(transaction, call)
         # with BATCHES, the result has the changes of the earlier commits
         result.changes = changes if transaction.is_block else summed(result.changes, changes)
     if not result.of_tables:
-        result.of_tables = await on_demand.counting.are_tables(transaction, call, result.changes)
+        result.of_tables = await on_demand.change_counts.are_tables(transaction, call, result.changes)
 
 
 async def check_rights(transaction: Transaction, call: Call, result: Result) -> None:

@@ -18,10 +18,10 @@ from kvql.support.imports import load
 if TYPE_CHECKING:
     from kvql_server.collections import expiring as expiring
     from kvql_server.collections import orphaned_member_cleanup as orphaned_member_cleanup
-    from kvql_server.executor import counting as counting
-    from kvql_server.executor import naming as naming
+    from kvql_server.executor import change_counts as change_counts
     from kvql_server.executor import read_lag as read_lag
-    from kvql_server.executor.commands import modes as modes
+    from kvql_server.executor import schema_hooks as schema_hooks
+    from kvql_server.executor.commands import explain_dry_run as explain_dry_run
     from kvql_server.executor.commands import popping as popping
     from kvql_server.executor.commands import purging as purging
     from kvql_server.executor.commands import taking as taking
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from kvql_server.executor.prepared import in_transaction as in_transaction
     from kvql_server.executor.transactions import autocommit as autocommit
     from kvql_server.executor.transactions import control as control
-    from kvql_server.executor.transactions import in_block as in_block
+    from kvql_server.executor.transactions import in_explicit_transaction as in_explicit_transaction
     from kvql_server.request import contents as contents
     from kvql_server.request import idempotency as idempotency
     from kvql_server.request import lock_modes as lock_modes
@@ -72,16 +72,16 @@ PACKAGES: Final = {
     "orphaned_member_cleanup": "kvql_server.collections",
     "expiring": "kvql_server.collections",
     "autocommit": "kvql_server.executor.transactions",
-    "counting": "kvql_server.executor",
+    "change_counts": "kvql_server.executor",
     "reversibility": "kvql_server.executor.limits",
     "eviction": "kvql_server.executor.limits",
     "growth": "kvql_server.executor.limits",
-    "in_block": "kvql_server.executor.transactions",
+    "in_explicit_transaction": "kvql_server.executor.transactions",
     "in_transaction": "kvql_server.executor.prepared",
     "key_queues": "kvql_server.executor.locking",
     "statement_locks": "kvql_server.executor.locking",
-    "modes": "kvql_server.executor.commands",
-    "naming": "kvql_server.executor",
+    "explain_dry_run": "kvql_server.executor.commands",
+    "schema_hooks": "kvql_server.executor",
     "budget_queue": "kvql_server.executor.limits",
     "cache_lookup": "kvql_server.executor.prepared",
     "popping": "kvql_server.executor.commands",

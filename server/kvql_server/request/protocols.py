@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class Admission(Protocol):
-    """The checks before a commit. ``executor.limits.admission`` describes them."""
+    """The checks before a commit. ``executor.limits.commit_admission`` describes them."""
 
     def admitted(
         self, call: Call, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool
@@ -67,7 +67,7 @@ class SequenceNumbers(Protocol):
 
 class ExplicitTransaction(Protocol):
     """The locks, savepoints and isolation level of a transaction between BEGIN and COMMIT.
-    ``executor.transactions.blocks.Block`` implements it, and documents each member."""
+    ``executor.transactions.locking_and_retry.Block`` implements it, and documents each member."""
 
     transaction: Transaction
     locker: Locker | None

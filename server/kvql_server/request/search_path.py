@@ -77,8 +77,8 @@ NO_SESSION: Final = SearchPath()
 
 
 class TemporarySchemas:
-    """The temporary schemas of the open sessions. ``executor.commands.sweeping`` drops the others at the time
-    ``due_s``."""
+    """The temporary schemas of the open sessions. ``executor.commands.temp_schema_cleanup`` drops the others at the
+    time ``due_s``."""
 
     def __init__(self) -> None:
         self.open: set[str] = set()

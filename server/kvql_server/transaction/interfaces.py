@@ -35,7 +35,8 @@ class Permit(NamedTuple):
 
 
 Admit: TypeAlias = Callable[[Sequence[base.Write] | WriteSet], AbstractAsyncContextManager[Permit | None]]
-"""Checks the writes of a commit, which is then made inside the ``with`` block (``executor.limits.admission``)."""
+"""Checks the writes of a commit, which is then made inside the ``with`` block
+(``executor.limits.commit_admission``)."""
 
 
 class Work(Protocol):

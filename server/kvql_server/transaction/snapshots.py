@@ -14,8 +14,8 @@ _MANY_KEYS: Final = 16
 
 
 class Snapshots:
-    """The snapshots of one transaction. Most transactions have only one; ``executor.transactions.blocks`` decides on a
-    move."""
+    """The snapshots of one transaction. Most transactions have only one; ``executor.transactions.locking_and_retry``
+    decides on a move."""
 
     __slots__ = ("_shared", "current", "current_at", "engine", "first_revision", "revision", "store_time", "time")
 

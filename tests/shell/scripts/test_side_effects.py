@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from kvql_server.executor.commands import modes
+from kvql_server.executor.commands import explain_dry_run
 
 from kvql import errors
 from tests.shell.scripts.test_overwriting import Prompt, prompt
@@ -64,7 +64,7 @@ def test_a_failed_count_is_reported_and_spares_the_transaction(prompt: Prompt, m
     async def too_large(*_: Any) -> None:
         raise errors.error(errors.LIMIT, "too large")
 
-    monkeypatch.setattr(modes, "dry_run", too_large)
+    monkeypatch.setattr(explain_dry_run, "dry_run", too_large)
     prompt.answer = True
     assert DELETED in prompt.run(f"{FIRMS} BEGIN; DELETE FROM firms WHERE id = 1")
     assert prompt.asked == ["this may change referencing tables, whose rows could not be counted. Continue? [y/N] "]

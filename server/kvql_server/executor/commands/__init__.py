@@ -2,6 +2,6 @@
 
 - ``batches`` makes many commits.
 - ``popping`` and ``taking`` wait for an item or a job, and ``purging`` waits until rows have left the disk.
-- ``modes`` runs a statement under EXPLAIN or DRY RUN.
-- ``sweeping`` drops the temporary tables of sessions that have ended.
+- ``explain_dry_run`` runs a statement under EXPLAIN or DRY RUN.
+- ``temp_schema_cleanup`` drops the temporary tables of sessions that have ended.
 """

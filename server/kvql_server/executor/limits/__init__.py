@@ -1,4 +1,5 @@
-"""Enforce the limits on what a commit may do. Every commit passes ``admission``, which consults the other modules.
+"""Enforce the limits on what a commit may do. Every commit passes ``commit_admission``, which consults the other
+modules.
 
 - ``growth`` measures how much a commit adds to each namespace.
 - ``quotas`` enforces the limits of a namespace, and ``space`` that of the whole store.

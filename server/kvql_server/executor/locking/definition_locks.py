@@ -1,6 +1,6 @@
 """Choose the lock on a table whose definition changes, as PostgreSQL does (manual, 13.3.1, and ALTER TABLE).
 
-A mode that admits others needs ``renewing`` to accept the change. Otherwise their commits would fail instead.
+A mode that admits others needs ``harmless_conflicts`` to accept the change. Otherwise their commits would fail instead.
 """
 
 from __future__ import annotations

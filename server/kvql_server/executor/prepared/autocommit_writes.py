@@ -5,9 +5,9 @@ A write usually has a transaction. A short one can do without, because nothing e
 checks them against one snapshot, and gives the engine all their commits in one call (ADR 3, 17, 23). In a folder, a
 large write set *spills* to a temporary file (``transaction.spilled``), and its commit is written as layers
 (``maintenance.bulk``, ADR 43). All ways ask ``statements.write.admission`` whether a pair may be stored, and
-``executor.limits.admission`` whether their commit may go on: it checks files, the hold of a long statement, locks and
-space, and afterwards lets a full cache evict. Other consecutive small writes only share their wait for the disk or for
-MongoDB (``LocalSession.execute_group``, ``executor.transactions.groups``).
+``executor.limits.commit_admission`` whether their commit may go on: it checks files, the hold of a long statement,
+locks and space, and afterwards lets a full cache evict. Other consecutive small writes only share their wait for the
+disk or for MongoDB (``LocalSession.execute_group``, ``executor.transactions.groups``).
 """
 
 from __future__ import annotations

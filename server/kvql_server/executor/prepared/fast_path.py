@@ -39,7 +39,7 @@ from kvql_server.transaction.write_set import for_writes
 if TYPE_CHECKING:
     from kvql_server.executor.interface import StoreServices
     from kvql_server.executor.prepared.deferred_counters import Postponed
-    from kvql_server.executor.transactions.blocks import Block
+    from kvql_server.executor.transactions.locking_and_retry import Block
     from kvql_server.request.idempotency import Key
     from kvql_server.request.work import Freshness
     from kvql_server.statements.prepared.plan_cache import Statement

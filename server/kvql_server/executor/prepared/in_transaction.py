@@ -35,7 +35,7 @@ from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED,
 
 if TYPE_CHECKING:
     from kvql_server.executor.prepared.deferred_counters import Postponed
-    from kvql_server.executor.transactions.blocks import Block
+    from kvql_server.executor.transactions.locking_and_retry import Block
     from kvql_server.statements.prepared.plan_cache import Statement
 
 

@@ -1,7 +1,8 @@
 """Run a statement in a transaction: its own (autocommit), or the one that BEGIN has opened.
 
 - ``autocommit`` gives each attempt of a statement a new transaction.
-- ``control`` carries out BEGIN, COMMIT, ROLLBACK and savepoints. ``in_block`` and ``blocks`` run what lies between.
-- ``renewing`` lets a transaction accept changes that don't concern it.
+- ``control`` carries out BEGIN, COMMIT, ROLLBACK and savepoints. ``in_explicit_transaction`` and ``locking_and_retry``
+  run what lies between.
+- ``harmless_conflicts`` lets a transaction accept changes that don't concern it.
 - ``groups`` commits consecutive writes together when several servers share a store.
 """

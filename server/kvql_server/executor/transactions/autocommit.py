@@ -104,7 +104,7 @@ class Autocommit(Scope):
     async def lock(self) -> None:
         transaction = self.transaction
         if self.call.lane.path.temporary:  # ON COMMIT can write, so it comes before the locks
-            await on_demand.naming.before_commit(transaction, self.call)
+            await on_demand.schema_hooks.before_commit(transaction, self.call)
         if self._locks is None:
             return
         # a small write needs no locks while nobody else has any
@@ -238,7 +238,7 @@ class Autocommit(Scope):
 class DryRun(Scope):
     """A write whose transaction is discarded."""
 
-    is_checked = False  # ``modes.dry_run`` calls ``finish_write``, before it undoes the writes
+    is_checked = False  # ``explain_dry_run.dry_run`` calls ``finish_write``, before it undoes the writes
 
     def __init__(self, call: Call, statement: Statement) -> None:
         super().__init__(call, statement)

@@ -14,7 +14,7 @@ from kvql_server.catalog.records import NAMESPACE, Namespace, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Guard, Put, Unchanged
 from kvql_server.executor import on_demand
 from kvql_server.executor.locking.write_block import Hold
-from kvql_server.executor.transactions.blocks import ReadCommitted, Serializable
+from kvql_server.executor.transactions.locking_and_retry import ReadCommitted, Serializable
 from kvql_server.model import common_errors, rules
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
@@ -48,12 +48,12 @@ async def carry_out(call: Call, hold: Hold) -> Result:
     lane = call.lane
     try:
         if call.request.mode:
-            on_demand.modes.check(call.request.mode, "transaction")
+            on_demand.explain_dry_run.check(call.request.mode, "transaction")
         if call.request.transaction.action == pb.TransactionCommand.COMMIT:
             if hold.call is not None and lane.transaction is not None:
                 await hold.passed(call, lane.transaction)
             if lane.path.temporary:
-                await on_demand.naming.end_block(call)
+                await on_demand.schema_hooks.end_block(call)
         return await _act(call)
     except errors.Error:
         if lane.transaction is not None:

@@ -18,8 +18,8 @@ These are the steps of ``INSERT INTO orders VALUES ($1, $2)``:
    primary key.
 5. At the end of the statement, ``statements.constraints`` checks unique and foreign keys, and cascades. Its look-ups
    leave guards, so one of two racing commits fails. Steps 4 and 5 are the same for every protocol.
-6. ``transaction.statement_writes`` has recorded the effect of each write. ``executor.counting`` counts them by table,
-   within the user's rights. Prepared functions and runs that cannot cascade report their own number instead.
+6. ``transaction.statement_writes`` has recorded the effect of each write. ``executor.change_counts`` counts them by
+   table, within the user's rights. Prepared functions and runs that cannot cascade report their own number instead.
 
 COPY converts its cells while they arrive, a column at a time, to the texts that rows store
 (``copy_columns``). Its INSERT then begins at the checks of step 4. A piece with a wrong cell becomes an

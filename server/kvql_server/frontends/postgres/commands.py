@@ -15,7 +15,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import named
 from kvql_server.executor import Steps
-from kvql_server.executor.commands import modes
+from kvql_server.executor.commands import explain_dry_run
 from kvql_server.executor.transactions import control
 from kvql_server.frontends.postgres import copying, plans, wire
 from kvql_server.frontends.postgres.portals import ALL, Portal
@@ -36,7 +36,8 @@ from kvql_server.statements.watching import events
 _PLAN: Final = "QUERY PLAN"
 _COLUMNS: Final[dict[type, tuple[ResultColumn, ...]]] = {
     ast.Get: keys.KEY_VALUE, ast.Has: keys.KEY_EXISTS, ast.Count: lists.COUNT, ast.ShowKeys: lists.KEY,
-    ast.ShowData: keys.KEY_VALUE, ast.DryRun: modes.CHANGES, ast.Watch: events.COLUMNS, ast.DeleteKeys: keys.KEY_VALUE,
+    ast.ShowData: keys.KEY_VALUE, ast.DryRun: explain_dry_run.CHANGES, ast.Watch: events.COLUMNS,
+    ast.DeleteKeys: keys.KEY_VALUE,
     ast.Pop: keys.KEY_VALUE, ast.ShowDiff: history_columns.OF_DIFF, ast.ShowPrefixes: PREFIX_COLUMNS,
 }  # fmt: skip
 

@@ -9,6 +9,6 @@ reader: for this catalog, DESCRIBE, SHOW CREATE TABLE and copies (ADR 46).
 
 A table of a schema is the namespace ``schema.table``. If a session has a search path or temporary tables, or a
 statement names an enum, ``sql.resolving`` first puts full names and the labels of enums into the request (ADR 60).
-``statements.admin.schemas`` defines these objects, and ``executor.commands.sweeping`` drops the temporary tables of
-ended sessions.
+``statements.admin.schemas`` defines these objects, and ``executor.commands.temp_schema_cleanup`` drops the temporary
+tables of ended sessions.
 """

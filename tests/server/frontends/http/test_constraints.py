@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.server.executor.test_counting import FIRMS
+from tests.server.executor.test_change_counts import FIRMS
 from tests.server.statements.constraints.test_constraints import REFUSED, TABLES
 
 

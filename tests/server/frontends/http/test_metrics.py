@@ -5,7 +5,7 @@ import re
 
 import pytest
 import redis
-from kvql_server.executor.meter import Meter
+from kvql_server.executor.statement_metrics import Meter
 from kvql_server.system.figures import DESCRIPTIONS, Figures, Timer
 from prometheus_client.parser import text_string_to_metric_families
 

@@ -6,7 +6,7 @@ from decimal import Decimal
 import pytest
 from playwright.sync_api import expect
 
-from tests.server.executor.test_counting import CASCADE, FIRMS
+from tests.server.executor.test_change_counts import CASCADE, FIRMS
 
 pytestmark = pytest.mark.long
 SALES = """

@@ -1,4 +1,4 @@
-"""Count the changes of a statement in each table, within the user's rights."""
+"""Count a statement's changes in each table, as far as the user's privileges allow."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Accept newer versions of pairs whose change does not concern a transaction.
+"""Let a transaction accept newer versions of pairs if their changes don't affect it.
 
 These are the record of a table with another comment, other views or other indexes; that of a table which the
 transaction does not write, with further foreign keys; and a parent that still has the referenced values. The guard then

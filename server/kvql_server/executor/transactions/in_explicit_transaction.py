@@ -39,7 +39,7 @@ async def carry_out(
     try:
         statement = statement_of(handlers.known(command), mode) if steps is None else steps.function
         if command is not None and mode:
-            statement = on_demand.modes.applied(statement, mode, command)
+            statement = on_demand.explain_dry_run.applied(statement, mode, command)
         name_notices = await _prepare(block, call, writes=writes)
         if command is not None and call.lane.account is not None and call.lane.account.rows_max is not None:
             on_demand.reversibility.check_request(call, command)  # this needs the resolved names
@@ -110,7 +110,7 @@ async def _prepare(block: ExplicitTransaction, call: Call, *, writes: bool) -> l
         notices = await on_demand.resolving.resolve(transaction, call)
     if request.language >= WITH_PREFIXES:
         await on_demand.computed_keys.fill_in(call, transaction.time)
-    if must_be_temporary and not on_demand.naming.writes_only_temporary(call):
+    if must_be_temporary and not on_demand.schema_hooks.writes_only_temporary(call):
         raise _read_only()
     if writes:
         transaction.statement_writes = StatementWrites()

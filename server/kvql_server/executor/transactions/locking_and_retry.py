@@ -5,7 +5,7 @@ on a newer snapshot. The two levels of isolation differ in when the snapshot may
 
 If two transactions write one row, the second one takes these steps:
 
-1. ``executor.lifecycle`` runs the statement, in the scope of ``executor.transactions.blocks``.
+1. ``executor.lifecycle`` runs the statement, in the scope of ``executor.transactions.locking_and_retry``.
    ``executor.locking.statement_locks`` then asks ``request.locks`` for what it has written, and waits for the first
    transaction (ADR 47).
 2. The statement's guards no longer hold, so it is undone. ``transaction.snapshots`` takes a newer snapshot, and it runs
@@ -59,7 +59,7 @@ from kvql_server.executor.locking.statement_locks import (
     with_all_rows,
 )
 from kvql_server.executor.retry_policy import Next
-from kvql_server.executor.transactions import renewing
+from kvql_server.executor.transactions import harmless_conflicts
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.locks import AskedRows, Locker
@@ -371,7 +371,7 @@ class Serializable(Block):
         records = {(SYSTEM_NAMESPACE, key): read[SYSTEM_NAMESPACE, key] for key in transaction.guards.catalog_keys}
         try:
             if not self.reads_comments:
-                await renewing.renew(transaction, newer.snapshot, work)
+                await harmless_conflicts.renew(transaction, newer.snapshot, work)
             self._is_doomed = not await transaction.guards.hold(work.turn)
             if self._is_doomed:
                 read.update(records)  # later statements still use the old definitions
@@ -528,7 +528,7 @@ class Serializable(Block):
         if self.locker is not None and self.locker.is_overtaken:
             await self.locker.give_way(call.work)
         if not (self.is_alone or self.reads_comments):
-            await renewing.renew_now(self.transaction, call.work)
+            await harmless_conflicts.renew_now(self.transaction, call.work)
 
     def end(self) -> None:
         super().end()
@@ -635,7 +635,7 @@ class ReadCommitted(Block):
             self._records[key] = new
         elif key in self._defined:
             return
-        elif old and new and renewing.is_harmless(self.transaction, key, old, new, written, self._kept):
+        elif old and new and harmless_conflicts.is_harmless(self.transaction, key, old, new, written, self._kept):
             self._records[key] = new
             self._kept.keys[SYSTEM_NAMESPACE, key] = new.revision
 
@@ -726,7 +726,7 @@ class ReadCommitted(Block):
         if self.locker is not None and self.locker.is_overtaken:
             await self.locker.give_way(call.work)
         transaction.guards.exchange(self._kept)
-        await renewing.renew_now(transaction, call.work, self._records)
+        await harmless_conflicts.renew_now(transaction, call.work, self._records)
 
     def back_to_savepoint(self) -> None:
         super().back_to_savepoint()

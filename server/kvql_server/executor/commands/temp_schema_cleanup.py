@@ -1,4 +1,4 @@
-"""Drop the temporary schemas whose sessions have ended, also by a crash of their process."""
+"""Drop the temporary schemas of sessions that have ended, including those whose process has crashed."""
 
 from __future__ import annotations
 

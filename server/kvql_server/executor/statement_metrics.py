@@ -1,4 +1,5 @@
-"""Count each statement with its time, add up the times of each shape, and log the slow statements."""
+"""Count and time each statement, add up the times of statements that differ only in their values, and log slow
+statements."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ from kvql.values import Type
 from kvql_server.catalog.auth import READ, WRITE
 from kvql_server.engines.base import Entry, members_storage
 from kvql_server.executor import lifecycle, on_demand
-from kvql_server.executor.counting import are_tables
+from kvql_server.executor.change_counts import are_tables
 from kvql_server.executor.handlers import HANDLERS, NO_NEEDS
 from kvql_server.request.contents import command_of, writes_members
 from kvql_server.request.context import Call, Statement
