@@ -9,7 +9,7 @@ from typing import Any
 import grpc
 import pytest
 from kvql_server.executor import Executor, Work
-from kvql_server.frontends.grpc.lanes import is_long
+from kvql_server.frontends.grpc.request_queues import is_long
 from kvql_server.frontends.shared import text
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.library.like import Like

@@ -10,8 +10,8 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from kvql.protocol.keepalive import STORE_HEALTH
 from kvql.v1 import kvql_pb2, kvql_pb2_grpc
 from kvql_server.frontends.grpc import listening
+from kvql_server.frontends.grpc.call_interceptor import Reception
 from kvql_server.frontends.grpc.calls import Service
-from kvql_server.frontends.grpc.reception import Reception
 from kvql_server.system.settings import Settings
 
 _NAME: Final = "kvql.v1.Kvql"

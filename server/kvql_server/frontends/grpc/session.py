@@ -35,7 +35,10 @@ from kvql_server.executor import Lane, Pages, Work, engine_error
 from kvql_server.executor.prepared import fast_requests
 from kvql_server.executor.transactions import groups
 from kvql_server.frontends.grpc.hand_over import ParkedQueries, StartedQuery
-from kvql_server.frontends.grpc.lanes import (
+from kvql_server.frontends.grpc.large_messages import AT_ONCE_BYTES, batches
+from kvql_server.frontends.grpc.messages import Unfinished
+from kvql_server.frontends.grpc.prepared import SessionStatements
+from kvql_server.frontends.grpc.request_queues import (
     LaneState,
     forget_many,
     forget_one,
@@ -45,9 +48,6 @@ from kvql_server.frontends.grpc.lanes import (
     not_in_flight,
     stop,
 )
-from kvql_server.frontends.grpc.large_messages import AT_ONCE_BYTES, batches
-from kvql_server.frontends.grpc.messages import Unfinished
-from kvql_server.frontends.grpc.prepared import SessionStatements
 from kvql_server.frontends.shared import text
 from kvql_server.frontends.shared.answers import (
     ANSWER_BYTES,

@@ -26,7 +26,7 @@ from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import Settings
 
 if TYPE_CHECKING:
-    from kvql_server.frontends.grpc.remote import Login
+    from kvql_server.frontends.grpc.admin_client import Login
 
 Run = Callable[..., list[tuple[Any, ...]]]
 """Carries out the statements of a text, and returns all their rows. Its other arguments are the parameters."""
@@ -38,7 +38,7 @@ def opened(settings: Settings, login: Callable[[], Login]) -> Iterator[Run]:
     """Return a context manager with the function that carries out statements. ``login`` is called if a server uses the
     store. Raises ``StartError`` if the store cannot be used."""
     from kvql_server.engines.disk.os_files import lock_holder
-    from kvql_server.frontends.grpc import remote
+    from kvql_server.frontends.grpc import admin_client
     from kvql_server.serving import store
 
     clock, engine, url = SystemClock(), None, None
@@ -57,7 +57,7 @@ def opened(settings: Settings, login: Callable[[], Login]) -> Iterator[Run]:
         except _ServerFound as e:
             url = e.url
     if url is not None:
-        with remote.connected(url, login()) as connection:
+        with admin_client.connected(url, login()) as connection:
             yield connection.run
     else:
         with asyncio.Runner() as runner, _stopped(settings, engine, clock, runner) as run:

@@ -27,12 +27,12 @@ from kvql_server.system.settings import Settings
 )  # fmt: skip
 def health(file: str | None, timeout_s: float, **flags: Any) -> None:
     """Check whether the local server is ready. The exit code is 0 if it is, and 1 otherwise."""
-    from kvql_server.frontends.grpc import remote
+    from kvql_server.frontends.grpc import admin_client
 
     try:
         settings = config.load(flags, os.environ, file)
         url = _configured_url(settings) if flags["listen"] else _running_url(settings)
-        status = remote.health(url, None if settings.plain_text else Path(settings.certs), timeout_s)
+        status = admin_client.health(url, None if settings.plain_text else Path(settings.certs), timeout_s)
     except Error as e:
         fail(e.message, FAILED, hint=e.hint)
     except (config.SettingsError, OSError) as e:

@@ -24,7 +24,7 @@ from kvql_server.system import private_file
 from kvql_server.system.exits import FAILED, FOLDER, USERS, StartError, fail, load_settings
 
 if TYPE_CHECKING:
-    from kvql_server.frontends.grpc.remote import Login
+    from kvql_server.frontends.grpc.admin_client import Login
     from kvql_server.system.settings import Settings
     from kvql_server.tools.cli.administration import Run
 
@@ -64,14 +64,14 @@ def _on_store(command: Callable[..., None]) -> Callable[..., None]:
 def _opened(user: str, login_password_file: str | None, **flags: Any) -> Iterator[Run]:
     """Return a context manager with the function that carries out statements. If one fails, it prints the error and
     ends the program with an exit code."""
-    from kvql_server.frontends.grpc import remote
+    from kvql_server.frontends.grpc import admin_client
     from kvql_server.tools.cli import administration
 
     settings = load_settings(flags)
 
     def login() -> Login:
         certificates = None if settings.plain_text else Path(settings.certs)
-        return remote.Login(user, _login_passwords(settings, user, login_password_file), certificates)
+        return admin_client.Login(user, _login_passwords(settings, user, login_password_file), certificates)
 
     try:
         with administration.opened(settings, login) as run:

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from kvql_server.frontends.grpc import remote
+from kvql_server.frontends.grpc import admin_client
 
 import kvql
 from kvql.transport import channel, login, reconnecting
@@ -88,7 +88,7 @@ def test_a_new_connection_avoids_a_stalled_server(servers, tmp_path, monkeypatch
     monkeypatch.setattr(login.silence, "note_login", lambda place, **_: timed_out.append(place))
     monkeypatch.setattr(channel, "NEXT_ADDRESS_S", WAIT_S)
     (tmp_path / "cut.stall").touch()
-    wait_until(lambda: remote.health(f"kvql://localhost:{home.port}", Path(home.ca).parent, WAIT_S) != "SERVING")
+    wait_until(lambda: admin_client.health(f"kvql://localhost:{home.port}", Path(home.ca).parent, WAIT_S) != "SERVING")
     # it is picked as the home in the first order, and gets the login in the second
     for order in ((first, home), (home, first)):
         with connect(*order, timeout=WAIT_S) as connection:

@@ -8,7 +8,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from kvql_server.frontends.grpc import remote
+from kvql_server.frontends.grpc import admin_client
 
 import kvql
 from kvql.transport import channel, repeats, watch
@@ -51,7 +51,7 @@ def test_clients_go_on_at_the_other_server(mongodb, tmp_path, monkeypatch):
         return server
 
     def is_serving(server):
-        return remote.health(f"kvql://localhost:{server.port}", Path(server.ca).parent, WAIT_S) == "SERVING"
+        return admin_client.health(f"kvql://localhost:{server.port}", Path(server.ca).parent, WAIT_S) == "SERVING"
 
     def refuses_logins(server):
         try:

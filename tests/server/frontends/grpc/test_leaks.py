@@ -12,7 +12,7 @@ from kvql_server.catalog.tokens import Tokens
 from kvql_server.catalog.users import Listed, apply
 from kvql_server.executor import Executor
 from kvql_server.frontends.grpc import Service
-from kvql_server.frontends.grpc.reception import Reception
+from kvql_server.frontends.grpc.call_interceptor import Reception
 from kvql_server.system.settings import Settings
 
 from kvql.errors import Error
