@@ -10,7 +10,7 @@ from contextlib import ExitStack, closing, nullcontext
 
 import pytest
 from kvql_server.executor.transactions.locking_and_retry import ReadCommitted
-from kvql_server.frontends.local.write_turn import WriteTurn
+from kvql_server.frontends.local.single_writer_lock import WriteTurn
 
 import kvql
 from tests.repetitions import enough

@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager, suppress
 from contextvars import Context
 
 import pytest
-from kvql_server.frontends.local import write_turn
+from kvql_server.frontends.local import single_writer_lock
 
 import kvql
 from kvql.errors import TransactionWarning
@@ -29,7 +29,7 @@ def store(request, tmp_path):
 
 @pytest.fixture
 def never_waits(monkeypatch):
-    monkeypatch.delattr(write_turn.WriteTurn, "wait")
+    monkeypatch.delattr(single_writer_lock.WriteTurn, "wait")
 
 
 @asynccontextmanager
@@ -221,7 +221,7 @@ def test_blocks_with_retries_queue(store, monkeypatch):
             time.sleep(0.001)
             store["n"] = seen + 1
 
-    monkeypatch.setattr(write_turn, "IDLE_NS", 10**12)
+    monkeypatch.setattr(single_writer_lock, "IDLE_NS", 10**12)
     with ThreadPoolExecutor(4) as threads:
         list(threads.map(add, range(40)))
     assert store["n"] == 40
@@ -256,7 +256,7 @@ def test_a_block_with_retries_reads_beside_a_lock(tmp_path, monkeypatch, in_thre
         with other.transaction(retries=3):
             return other["n"]
 
-    monkeypatch.setattr(write_turn, "WAIT_S", 0.1 if in_thread else 10**6)
+    monkeypatch.setattr(single_writer_lock, "WAIT_S", 0.1 if in_thread else 10**6)
     with kvql.open(tmp_path) as store, kvql.open(tmp_path) as other, ThreadPoolExecutor(1) as thread:
         store["n"] = 1
         with store.transaction() as con:
@@ -289,10 +289,10 @@ def test_a_block_with_retries_waits_for_a_lock_as_long_as_a_write(tmp_path, monk
             other["n"] = seen + 1
 
     has_arrived = threading.Event()
-    wait = write_turn.WriteTurn.wait
-    monkeypatch.setattr(write_turn.WriteTurn, "wait", lambda *given: has_arrived.set() or wait(*given))
-    monkeypatch.setattr(write_turn, "WAIT_S", 10_000)
-    monkeypatch.setattr(write_turn, "monotonic", lambda: time.monotonic() + 9_000)
+    wait = single_writer_lock.WriteTurn.wait
+    monkeypatch.setattr(single_writer_lock.WriteTurn, "wait", lambda *given: has_arrived.set() or wait(*given))
+    monkeypatch.setattr(single_writer_lock, "WAIT_S", 10_000)
+    monkeypatch.setattr(single_writer_lock, "monotonic", lambda: time.monotonic() + 9_000)
     with kvql.open(tmp_path) as store, kvql.open(tmp_path) as other, ThreadPoolExecutor(1) as thread:
         store["n"] = 1
         with store.transaction() as con:

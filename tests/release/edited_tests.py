@@ -28,6 +28,8 @@ _MOVED = {
     b"from kvql_server.executor import taking": b"from kvql_server.executor.commands import taking",
     b"kvql_server.request.context.time": b"kvql_server.request.work.time",
     b"hashtable.sharing.writers.": b"hashtable.multiprocess.writers.",
+    b"kvql_server.frontends.local.write_turn.": b"kvql_server.frontends.local.single_writer_lock.",
+    b"local import write_turn": b"local import single_writer_lock as write_turn",
 }
 """The private names that the release's tests use, and where they are now."""
 

@@ -110,7 +110,10 @@ def tasks() -> None:
             await asyncio.gather(add(con), add(con.use("main")))
             assert await con.get("n") == 2
 
-    with mock.patch("os.kill") as kill, mock.patch("kvql_server.frontends.local.write_turn.IDLE_NS", 60 * 10**9):
+    with (
+        mock.patch("os.kill") as kill,
+        mock.patch("kvql_server.frontends.local.single_writer_lock.IDLE_NS", 60 * 10**9),
+    ):
         asyncio.run(both(":memory:"))
         asyncio.run(both("./shop"))
     assert not kill.called

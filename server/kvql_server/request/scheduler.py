@@ -26,7 +26,7 @@ are never many of them.
 Some other work cannot be cut, such as parsing a long text or computing one costly row. It runs in a thread. Each user
 has one thread (``request.threads``), so nobody waits for another user's work. Such a thread releases Python's lock
 every half millisecond (``SWITCH_S`` in ``kvql_server.main``). An embedded store has no event loop, so it gives
-the time between slices to other threads (``frontends.local.local_work``).
+the time between slices to other threads (``frontends.local.time_slicing``).
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ If two transactions write one row, the second one takes these steps:
    transaction (ADR 47).
 2. The statement's guards no longer hold, so it is undone. ``transaction.snapshots`` takes a newer snapshot, and it runs
    again.
-3. In a folder, ``frontends.local.write_turn`` lets the second transaction wait before its first write instead.
+3. In a folder, ``frontends.local.single_writer_lock`` lets the second transaction wait before its first write instead.
 4. With MongoDB, ``request.shared_locks`` commits explicit locks as *claims*, and shows those of other servers in the
    same table.
 

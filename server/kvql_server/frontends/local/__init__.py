@@ -151,9 +151,9 @@ def _watch_layers(shared: Shared, sharing: Sharing) -> None:
     def start() -> None:
         sharing.on_large_layers = None
         with suppress(ImportError):  # Python is exiting
-            from kvql_server.frontends.local import idle
+            from kvql_server.frontends.local import removed_file_cleanup
 
-            process.start_thread(partial(idle.start, store))
+            process.start_thread(partial(removed_file_cleanup.start, store))
 
     sharing.on_large_layers = start
     sharing.report_layers()

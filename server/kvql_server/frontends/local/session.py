@@ -1,6 +1,6 @@
 """Carry out statements on a store in this process. The code is the same as on a server, but without an event loop.
 
-A lock lets one statement run at a time, but a long query shares it with other threads (``local_work``).
+A lock lets one statement run at a time, but a long query shares it with other threads (``time_slicing``).
 A statement that commits also keeps other programs from writing.
 Results are returned only when all commits that they show are durable.
 """
@@ -36,8 +36,8 @@ from kvql_server.executor import Lane, Pages, Work, engine_error, on_demand, ste
 from kvql_server.executor.handlers import handler_of
 from kvql_server.executor.prepared import embedded
 from kvql_server.executor.prepared.fast_path import FastPath
-from kvql_server.frontends.local.local_work import LocalWork
 from kvql_server.frontends.local.shared import START_NAMESPACE, Shared
+from kvql_server.frontends.local.time_slicing import LocalWork
 from kvql_server.request.errors import memory_error
 from kvql_server.request.origin import Origin
 from kvql_server.request.search_path import SearchPath
@@ -47,7 +47,7 @@ from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql.compiler.templates import Template
-    from kvql_server.frontends.local.next_job import NextJob
+    from kvql_server.frontends.local.queue_wakeups import NextJob
     from kvql_server.statements.prepared.plan_cache import Statement
     from kvql_server.statements.watching import watcher
 
@@ -177,11 +177,13 @@ class LocalSession:
         work = work or self.work(request)
         if threading.get_ident() not in self._shared.lock.callers:
             return self._execute(request, work, waits)
-        from kvql_server.frontends.local import nesting
+        from kvql_server.frontends.local import signal_reentrancy
 
         outer = self._work
         try:
-            return nesting.run(self._shared, self._lane, request, partial(self._execute, request, work, waits))
+            return signal_reentrancy.run(
+                self._shared, self._lane, request, partial(self._execute, request, work, waits)
+            )
         finally:
             self._work = outer  # ``cancel`` must reach the interrupted statement
 
@@ -317,7 +319,7 @@ class LocalSession:
     def _has_job(self, take: pb.Request, wait: _Wait) -> bool:
         """Return whether a job is due. The query runs only after a commit, or when the time has come."""
         from kvql_server.executor.commands import taking
-        from kvql_server.frontends.local.next_job import next_job_of
+        from kvql_server.frontends.local.queue_wakeups import next_job_of
 
         if wait.next_job is None:
             wait.next_job = next_job_of(self._shared, self._lane.path.temporary, take.update_rows.namespace)

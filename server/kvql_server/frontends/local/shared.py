@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from kvql_server.engines.bulk import BulkEngine
     from kvql_server.executor import Executor, Lane
     from kvql_server.executor.prepared.deferred_counters import Postponed
-    from kvql_server.frontends.local.local_work import LocalWork
-    from kvql_server.frontends.local.write_turn import WriteTurn
+    from kvql_server.frontends.local.single_writer_lock import WriteTurn
+    from kvql_server.frontends.local.time_slicing import LocalWork
 
 T = TypeVar("T")
 
@@ -50,7 +50,7 @@ class StoreLock:
     """A lock like ``threading.RLock``, but a thread that wants it again and again lets others have it in between.
 
     A write holds it from start to finish. A query *pauses* between its time slices: it releases the lock while other
-    threads run their statements, and then continues with its snapshot (see ``local_work``).
+    threads run their statements, and then continues with its snapshot (see ``time_slicing``).
     """
 
     def __init__(self) -> None:
@@ -59,7 +59,8 @@ class StoreLock:
         self.is_owned: Callable[[], bool] = cast(Any, self._lock)._is_owned
         """Returns whether the calling thread holds the lock."""
         self.callers: dict[int, tuple[LocalWork | None, ...]] = {}
-        """The requests of each thread that is between ``take`` and ``release``. With more than one, see ``nesting``."""
+        """The requests of each thread that is between ``take`` and ``release``. With more than one, see
+        ``signal_reentrancy``."""
         self.deferred: dict[int, list[Callable[[], None]]] = {}
         """The functions to call when a thread has finished its outermost request."""
         self.requests = 0
@@ -245,7 +246,7 @@ class Shared:
 
     @cached
     def turn(self) -> WriteTurn:
-        from kvql_server.frontends.local.write_turn import WriteTurn
+        from kvql_server.frontends.local.single_writer_lock import WriteTurn
 
         self.has_turn = True
         if self.sharing is not None:
@@ -255,7 +256,7 @@ class Shared:
     @cached
     def counters(self) -> Postponed:
         from kvql_server.executor.prepared.deferred_counters import Postponed
-        from kvql_server.frontends.local.write_turn import POSTPONED
+        from kvql_server.frontends.local.single_writer_lock import POSTPONED
 
         self.has_counters = True
         return Postponed(self.engine, POSTPONED)

@@ -4,7 +4,7 @@ import asyncio
 import threading
 
 import pytest
-from kvql_server.frontends.local import write_turn
+from kvql_server.frontends.local import single_writer_lock
 
 import kvql
 import kvql.aio
@@ -17,16 +17,16 @@ IS_DELAYED = "SELECT due > now() + 30m FROM mail"
 def blocked(monkeypatch):
     """An event that is set when a write waits for the turn, which an idle transaction keeps."""
     event = threading.Event()
-    wait = write_turn.WriteTurn.wait
+    wait = single_writer_lock.WriteTurn.wait
 
     def noting(turn, work, pause):
         if turn.lane is not None:
             event.set()
         wait(turn, work, pause)
 
-    monkeypatch.setattr(write_turn.WriteTurn, "wait", noting)
-    monkeypatch.setattr(write_turn, "IDLE_NS", 10**12)
-    monkeypatch.setattr(write_turn, "WAIT_S", 1_000)
+    monkeypatch.setattr(single_writer_lock.WriteTurn, "wait", noting)
+    monkeypatch.setattr(single_writer_lock, "IDLE_NS", 10**12)
+    monkeypatch.setattr(single_writer_lock, "WAIT_S", 1_000)
     return event
 
 

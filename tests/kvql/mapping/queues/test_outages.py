@@ -34,7 +34,7 @@ def long_write(folder):
 @pytest.fixture
 def short_lock_waits(monkeypatch):
     monkeypatch.setattr("kvql_server.engines.hashtable.multiprocess.writers.WAIT_S", 0.1)
-    monkeypatch.setattr("kvql_server.frontends.local.write_turn.WAIT_S", 0.1)
+    monkeypatch.setattr("kvql_server.frontends.local.single_writer_lock.WAIT_S", 0.1)
 
 
 def sqlstate_of(function, *arguments):
@@ -81,7 +81,7 @@ def test_workers_outlive_a_long_write(tmp_path, short_lock_waits, caplog):
 @pytest.mark.long
 def test_the_timeout_limits_the_wait_for_the_lock(tmp_path, monkeypatch):
     monkeypatch.setattr("kvql_server.engines.hashtable.multiprocess.writers.WAIT_S", 3600)
-    monkeypatch.setattr("kvql_server.frontends.local.write_turn.WAIT_S", 3600)
+    monkeypatch.setattr("kvql_server.frontends.local.single_writer_lock.WAIT_S", 3600)
     with kvql.open(tmp_path) as store:
         mail = store.queue("mail", timeout=0.1)
         mail.push(1)

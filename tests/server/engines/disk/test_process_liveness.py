@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from kvql_server.engines.disk.process_liveness import Presence
-from kvql_server.frontends.local import write_turn
+from kvql_server.frontends.local import single_writer_lock
 
 import kvql
 from tests.server.statements.admin.schemas.test_temporary import SETUP, is_gone
@@ -15,7 +15,7 @@ HOLDER = f"""import os, sys
 os.getpid = lambda: int(sys.argv[2]) or os.getppid()
 import kvql
 from kvql_server.engines.disk.process_liveness import Presence
-from kvql_server.frontends.local import write_turn
+from kvql_server.frontends.local import single_writer_lock as write_turn
 write_turn.IDLE_NS = 10**12
 if sys.argv[3:]:
     Presence.show = lambda _: False
@@ -39,7 +39,7 @@ def test_a_program_in_another_container(tmp_path, monkeypatch, process):
         assert child.stdout.readline()
         with kvql.connect(tmp_path, autocommit=True) as con:
             with monkeypatch.context() as patch:
-                patch.setattr(write_turn, "IDLE_NS", 10**12)
+                patch.setattr(single_writer_lock, "IDLE_NS", 10**12)
                 with pytest.raises(kvql.Error, match="it is held by"):
                     con.execute("SELECT key FROM main FOR UPDATE NOWAIT")
             assert not is_gone(con)

@@ -23,7 +23,7 @@ from kvql_server.engines.hashtable.lsm import index_build, sorting
 from kvql_server.engines.hashtable.lsm.index_build import Pass
 from kvql_server.engines.hashtable.maintenance import indexes
 from kvql_server.engines.hashtable.multiprocess import following
-from kvql_server.frontends.local.write_turn import WriteTurn
+from kvql_server.frontends.local.single_writer_lock import WriteTurn
 from kvql_server.request import work
 from kvql_server.tools.commands import verify
 

@@ -200,7 +200,7 @@ def test_a_read_waits_for_a_write_that_extends_the_time_to_live(
 
 
 def test_a_stopped_writer_blocks_only_writers(program: Program, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvql_server.frontends.local.write_turn.WAIT_S", 0.05)
+    monkeypatch.setattr("kvql_server.frontends.local.single_writer_lock.WAIT_S", 0.05)
     monkeypatch.setattr(writers, "WAIT_S", 0.05)
     one = program()
     one.execute("PUT a 'old'")

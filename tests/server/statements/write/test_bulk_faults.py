@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 import pytest
 from kvql_server.engines.disk.os_files import OsFile, OsFiles, OsReader, StoreFiles
-from kvql_server.frontends.local.local_work import LocalWork
+from kvql_server.frontends.local.time_slicing import LocalWork
 from kvql_server.system.temporary import TemporaryFile
 from kvql_server.tools.examine import examine
 

@@ -15,7 +15,7 @@ from kvql_server.engines.disk import manifest
 from kvql_server.engines.hashtable.lsm import level_map_edits, output
 from kvql_server.engines.hashtable.lsm.file import GONE
 from kvql_server.engines.hashtable.lsm.stack import merged, sources_of
-from kvql_server.frontends.local import idle
+from kvql_server.frontends.local import removed_file_cleanup
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import examine
 
@@ -304,7 +304,7 @@ def removed_layers(folder):
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 @pytest.mark.parametrize("read_only", [False, True])
 def test_an_idle_program_closes_removed_layers(tmp_path, monkeypatch, read_only):
-    monkeypatch.setattr(idle, "LOOK_S", 0.01)
+    monkeypatch.setattr(removed_file_cleanup, "LOOK_S", 0.01)
     fill(tmp_path)
     code = "import kvql, sys; kvql.connect(sys.argv[1], autocommit=True).executescript('UPSERT k0001 1; VACUUM')"
     with kvql.connect(tmp_path, read_only=read_only, autocommit=True) as con:

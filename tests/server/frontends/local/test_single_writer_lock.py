@@ -14,7 +14,7 @@ from kvql_server.engines.base import StoreFull
 from kvql_server.engines.disk.os_files import OsFile
 from kvql_server.executor import Executor, Work
 from kvql_server.executor.prepared.deferred_counters import Postponed
-from kvql_server.frontends.local import write_turn
+from kvql_server.frontends.local import single_writer_lock
 
 import kvql
 from kvql.client.parse_cache import Texts
@@ -41,7 +41,7 @@ def two(path):
 
 @pytest.fixture
 def never_idle(monkeypatch):
-    monkeypatch.setattr(write_turn, "IDLE_NS", 10**12)
+    monkeypatch.setattr(single_writer_lock, "IDLE_NS", 10**12)
 
 
 def refusal(function, *arguments) -> kvql.Error:
@@ -76,7 +76,7 @@ def test_threads_wait_for_each_other(path, two, never_idle, isolation, statement
 
 def test_threads_that_begin_at_once_share_one_turn(two, monkeypatch):
     one, other = two
-    create = write_turn.WriteTurn.__init__
+    create = single_writer_lock.WriteTurn.__init__
 
     def overtaken(turn, sharing) -> None:
         monkeypatch.undo()
@@ -84,7 +84,7 @@ def test_threads_that_begin_at_once_share_one_turn(two, monkeypatch):
             pool.submit(other.execute, "BEGIN IMMEDIATE").result()
         create(turn, sharing)
 
-    monkeypatch.setattr(write_turn.WriteTurn, "__init__", overtaken)
+    monkeypatch.setattr(single_writer_lock.WriteTurn, "__init__", overtaken)
     one.execute("BEGIN")
     one.execute(ROW)
     assert "another connection" in refusal(one.execute, f"{ROW} FOR UPDATE NOWAIT").message
@@ -106,7 +106,7 @@ async def test_tasks_wait_for_each_other(path, never_idle):
 
 
 def test_one_thread_never_waits_and_guards_decide(two, monkeypatch):
-    monkeypatch.delattr(write_turn.WriteTurn, "wait")
+    monkeypatch.delattr(single_writer_lock.WriteTurn, "wait")
     one, other = two
     for _ in range(10):  # the last ones are prepared
         one.execute(ADD)
@@ -195,10 +195,10 @@ def test_a_holder_is_idle_only_between_its_statements(two, monkeypatch, owner, m
         return one._client._transport._session._shared.turn.is_free(work, blocks_thread=False)
 
     def slow(*arguments):
-        seen.add((is_free(0), is_free(write_turn.WAIT_S)))
+        seen.add((is_free(0), is_free(single_writer_lock.WAIT_S)))
         return original(*arguments)
 
-    monkeypatch.setattr(write_turn, "IDLE_NS", 0)
+    monkeypatch.setattr(single_writer_lock, "IDLE_NS", 0)
     one = two[0]
     one.execute(ADD)
     seen = set()
@@ -211,8 +211,8 @@ def test_a_holder_is_idle_only_between_its_statements(two, monkeypatch, owner, m
 
 
 def test_an_explicit_lock_lasts(two, monkeypatch):
-    monkeypatch.setattr(write_turn, "WAIT_S", 0.02)
-    monkeypatch.setattr(write_turn, "IDLE_NS", 1)
+    monkeypatch.setattr(single_writer_lock, "WAIT_S", 0.02)
+    monkeypatch.setattr(single_writer_lock, "IDLE_NS", 1)
     one, other = two
     one.execute(f"{ROW} FOR UPDATE")
     for statement in (ADD, f"{ROW} FOR SHARE NOWAIT", "BEGIN IMMEDIATE"):
@@ -247,8 +247,8 @@ def test_a_killed_or_idle_program_holds_nothing(path, two, monkeypatch, statemen
             if is_killed:
                 holder.kill()
                 holder.wait()
-                monkeypatch.delattr(write_turn.WriteTurn, "wait")
-            monkeypatch.setattr(write_turn, "WAIT_S", 10**6)
+                monkeypatch.delattr(single_writer_lock.WriteTurn, "wait")
+            monkeypatch.setattr(single_writer_lock, "WAIT_S", 10**6)
             assert two[1].execute(f"{ADD} RETURNING n").fetchone() == (1,)
         finally:
             holder.kill()

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from kvql import errors
 from kvql.hosts import signals
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.frontends.local.local_work import LocalWork, may_write
+from kvql_server.frontends.local.time_slicing import LocalWork, may_write
 
 if TYPE_CHECKING:
     from kvql_server.frontends.local.shared import Shared

@@ -1,4 +1,4 @@
-"""Close the layers that other programs have removed, even if this program runs no statement.
+"""Close the layer files that other processes have removed, even while this process is idle.
 
 A removed file keeps its disk space while it is open. Only a store with large files gets the thread for this.
 """

@@ -1,4 +1,5 @@
-"""Let the transactions of a folder write one at a time, so that they wait for each other instead of failing (ADR 47).
+"""Let only one transaction at a time write to a folder, so that transactions wait for each other instead of failing
+(ADR 47).
 
 A transaction takes the *write turn* with its first write. The turn is a lease in the page that all programs map: it
 ends with the transaction, with its process, or when the transaction is idle. Guards decide if it has ended early.

@@ -6,7 +6,7 @@ thread (``Work.aside``) run without the lock here.
 
 Small pieces make a query slower, so they are only used once a second thread has used the store.
 
-These points are also where a long statement runs the signal handlers that were postponed (``nesting``).
+These points are also where a long statement runs the signal handlers that were postponed (``signal_reentrancy``).
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class LocalWork(Work):
             self._admit_handlers(signals.run_postponed)
 
     def _admit_handlers(self, function: Callable[[], None]) -> None:
-        """Call a function that runs signal handlers, and make sure that ``nesting`` sees this statement.
+        """Call a function that runs signal handlers, and make sure that ``signal_reentrancy`` sees this statement.
 
         A group of writes takes the lock only once, so the lock only knows the first of them.
         """

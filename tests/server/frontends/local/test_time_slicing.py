@@ -8,8 +8,8 @@ from contextlib import contextmanager
 import pytest
 from kvql_server.engines.hashtable.snapshots import Snapshot
 from kvql_server.frontends import local
-from kvql_server.frontends.local import local_work
-from kvql_server.frontends.local.local_work import LocalWork
+from kvql_server.frontends.local import time_slicing
+from kvql_server.frontends.local.time_slicing import LocalWork
 
 import kvql
 from tests.servers import WAIT_S, wait_until
@@ -73,7 +73,7 @@ def test_other_threads_read_write_and_run_jobs_during_a_query(con, tmp_path, mon
 )
 def test_only_a_read_only_statement_pauses(con, lock, monkeypatch, statement, pauses):
     handed_over = []
-    monkeypatch.setattr(local_work, "SLICE_S", 0)
+    monkeypatch.setattr(time_slicing, "SLICE_S", 0)
     monkeypatch.setattr(lock, "short_reads", 1)
     monkeypatch.setattr(lock, "hand_over", handed_over.append)
     con.execute(statement)
@@ -131,7 +131,7 @@ def test_a_query_keeps_its_snapshot_whatever_happens_in_its_pauses(con, lock, tm
         monkeypatch.setattr(lock, "short_reads", 1)
 
     shared = local._open[str(tmp_path.resolve())]
-    monkeypatch.setattr(local_work, "SLICE_S", 0)
+    monkeypatch.setattr(time_slicing, "SLICE_S", 0)
     monkeypatch.setattr(lock, "hand_over", lambda session: lock.pause(session, change))
     with kvql.connect(tmp_path, autocommit=True) as other:
         for query in queries * 2:
@@ -155,7 +155,7 @@ def test_a_write_during_planning_does_not_make_a_large_scan_read_every_pair(
         monkeypatch.setattr(lock, "short_reads", 0)
 
     monkeypatch.setattr(Snapshot, "view", lambda *arguments: views.append(arguments) or view(*arguments))
-    monkeypatch.setattr(local_work, "SLICE_S", 0)
+    monkeypatch.setattr(time_slicing, "SLICE_S", 0)
     monkeypatch.setattr(lock, "hand_over", lambda session: lock.pause(session, transfer))
     with kvql.connect(tmp_path, autocommit=True) as other:
         monkeypatch.setattr(lock, "short_reads", 1)
