@@ -12,7 +12,7 @@ from kvql_server.executor.prepared import bound_statements, cache_lookup, fast_p
 from kvql_server.executor.transactions import groups
 from kvql_server.frontends.grpc.prepared import SessionStatements
 from kvql_server.frontends.local.session import LocalSession
-from kvql_server.frontends.postgres import copy_columns, copy_formats, repeating
+from kvql_server.frontends.postgres import copy_columns, copy_formats, statement_fast_path
 from kvql_server.request import memory
 from kvql_server.sql.expressions import restrictions
 from kvql_server.sql.operators import awaited, leading, sources, spilling, spools, stopping, subqueries, tables
@@ -42,7 +42,7 @@ def _nothing(*_: Any, **__: Any) -> None:
 NO_FAST_PATH: Changes = {
     policy: {"AFTER": 10**9, "SLOW_S": 60},
     templates: {"template_of": _nothing},
-    repeating.Repeated: {"of": _nothing},
+    statement_fast_path.Repeated: {"of": _nothing},
     Frames: {"of": _nothing},
     dependent: {"columns_in": lambda *_: set()},
     copy_columns.Speller: {"of": _nothing},
@@ -53,7 +53,7 @@ NO_FAST_PATH: Changes = {
 _PREPARED: Changes = {
     policy: {"AFTER": policy.AFTER},
     templates: {"template_of": templates.template_of},
-    repeating.Repeated: {"of": vars(repeating.Repeated)["of"]},
+    statement_fast_path.Repeated: {"of": vars(statement_fast_path.Repeated)["of"]},
 }
 _MANY: Changes = _PREPARED | {inserts: {"ROWS_MIN": 3}}
 _COLUMNS: Changes = columns.SMALL | {Frames: {"of": Frames.of, "pairs_min": 0}}

@@ -2,7 +2,7 @@
 
 ``server`` accepts a client, and ``connection`` logs it in and moves its bytes. ``dialogue`` answers its messages: it
 makes ``prepared`` statements and ``portals``, and leaves SET, cursors and the like to ``commands``. ``session`` has the
-transaction, and calls the executor; ``repeating`` is the short way for repeated statements.
+transaction, and calls the executor; ``statement_fast_path`` is the short way for repeated statements.
 ``wire``, ``values``, ``rows`` and ``copy_formats`` do no I/O.
 
 These are the steps of ``INSERT INTO orders VALUES ($1, $2)``:
@@ -25,5 +25,5 @@ COPY converts its cells while they arrive, a column at a time, to the texts that
 (``copy_columns``). Its INSERT then begins at the checks of step 4. A piece with a wrong cell becomes an
 ordinary INSERT, which reports the error.
 
-``plans`` turns the stages of EXPLAIN into PostgreSQL's tree of nodes, for the formats JSON, XML and YAML.
+``explain_formats`` turns the stages of EXPLAIN into PostgreSQL's tree of nodes, for the formats JSON, XML and YAML.
 """

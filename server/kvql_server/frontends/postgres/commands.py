@@ -17,7 +17,7 @@ from kvql.values.sql_types import named
 from kvql_server.executor import Steps
 from kvql_server.executor.commands import explain_dry_run
 from kvql_server.executor.transactions import control
-from kvql_server.frontends.postgres import copying, plans, wire
+from kvql_server.frontends.postgres import copying, explain_formats, wire
 from kvql_server.frontends.postgres.portals import ALL, Portal
 from kvql_server.frontends.postgres.prepared import COMMAND_OF, Prepared, table, types_named
 from kvql_server.frontends.postgres.rows import Columns, columns_of
@@ -292,7 +292,7 @@ async def _explain(portal: Portal, node: ast.ExplainAs) -> str:
     with closing(await portal.inner(ast.Explain(node.statement, node.analyze, span=node.span))) as inner:
         result = await inner.start()
     assert isinstance(result, explain.Explained)
-    text = plans.document(result.stages, node, time.perf_counter() - started_s)
+    text = explain_formats.document(result.stages, node, time.perf_counter() - started_s)
     portal.columns = _plan_columns(node)
     portal.show(
         Result((ResultColumn(_PLAN),), [(Json(text) if node.format == "json" else text,)], notices=result.notices)

@@ -8,10 +8,10 @@ from typing import Any, Final
 from kvql import errors, parser
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.frontends.postgres import commands, wire
+from kvql_server.frontends.postgres.auto_parameterization import Similar, split
 from kvql_server.frontends.postgres.portals import ALL, Portal
 from kvql_server.frontends.postgres.prepared import Prepared, parsed, types_of
 from kvql_server.frontends.postgres.session import Session
-from kvql_server.frontends.postgres.similar import Similar, split
 from kvql_server.frontends.shared.backend import public
 from kvql_server.frontends.shared.text import INLINE_MAX, TextStatement, located
 

@@ -28,9 +28,9 @@ from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
 from kvql_server.executor import Work
-from kvql_server.frontends.postgres import integer_lists, long_names, values, wire
-from kvql_server.frontends.postgres.repeating import Repeated
+from kvql_server.frontends.postgres import in_list_statement_reuse, long_names, values, wire
 from kvql_server.frontends.postgres.rows import Columns, Shape
+from kvql_server.frontends.postgres.statement_fast_path import Repeated
 from kvql_server.frontends.shared.text import INLINE_MAX, STATEMENTS_MAX, TextStatement, located
 from kvql_server.sql.describing import Column, seen
 from kvql_server.sql.expressions.library.environment import Rules
@@ -152,7 +152,7 @@ class Prepared:
         self._repeated: dict[object, Repeated | None] = {}
         self._shape: tuple[object, Shape] | None = None
         self._listed: set[int] | None = None
-        """The result of ``integer_lists.parameters_in``, once it is needed."""
+        """The result of ``in_list_statement_reuse.parameters_in``, once it is needed."""
 
     @property
     def own_text(self) -> str:
@@ -348,11 +348,11 @@ class Prepared:
             return None
         if self._listed is None:
             work = await session.new_work()
-            self._listed = await computed(work, self.length, integer_lists.parameters_in, self._written, oids)
+            self._listed = await computed(work, self.length, in_list_statement_reuse.parameters_in, self._written, oids)
         given = list(self._given)
         parameters = list(self.parameters)
         for at, oid in enumerate(oids):
-            if oid in integer_lists.OIDS and oid != parameters[at].oid:
+            if oid in in_list_statement_reuse.OIDS and oid != parameters[at].oid:
                 if at not in self._listed:
                     return None
                 given[at] = parameters[at] = BY_OID[oid]

@@ -10,9 +10,9 @@ from weakref import WeakValueDictionary
 
 from kvql import errors
 from kvql_server.frontends.postgres import wire
+from kvql_server.frontends.postgres.auto_parameterization import Known
 from kvql_server.frontends.postgres.connection import Connection
 from kvql_server.frontends.postgres.session import Session
-from kvql_server.frontends.postgres.similar import Known
 from kvql_server.frontends.redis.messages import Hub
 from kvql_server.frontends.shared.backend import Backend
 from kvql_server.frontends.shared.listener import C, Listener

@@ -1,4 +1,4 @@
-"""Give a repeated statement to the executor as a template and its values, without a new request (ADR 31)."""
+"""Pass a repeated statement to the executor as a template and its values, without building a new request (ADR 31)."""
 
 from __future__ import annotations
 

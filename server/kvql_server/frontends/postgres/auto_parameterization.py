@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from kvql.errors import Error
 from kvql.support.recent import Recent
-from kvql_server.frontends.postgres import integer_lists
+from kvql_server.frontends.postgres import in_list_statement_reuse
 from kvql_server.frontends.postgres.prepared import REPEATED_MAX, Prepared, computed, parsed
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.text import INLINE_MAX
@@ -89,7 +89,11 @@ class Similar:
         known = await self.find((text, oids))
         if known is not None:
             return copy(known)
-        alike = await self.find((text, integer_lists.widened(oids), "")) if integer_lists.may_be_in(oids) else None
+        alike = (
+            await self.find((text, in_list_statement_reuse.widened(oids), ""))
+            if in_list_statement_reuse.may_be_in(oids)
+            else None
+        )
         return None if alike is None else await alike.with_widths(self._session, oids)
 
     def share(self, statement: Prepared, oids: tuple[int, ...]) -> None:
@@ -98,8 +102,8 @@ class Similar:
         if statement.is_query and not statement.is_described_late and len(statement.text) <= REPEATED_MAX:
             table, key = self._place_of((statement.text, oids))
             table[key] = shared = copy(statement)
-            if integer_lists.may_be_in(oids):
-                _, key = self._place_of((statement.text, integer_lists.widened(oids), ""))
+            if in_list_statement_reuse.may_be_in(oids):
+                _, key = self._place_of((statement.text, in_list_statement_reuse.widened(oids), ""))
                 table[key] = shared
             if len(statement.text) > INLINE_MAX:
                 self._trim(table)
