@@ -12,8 +12,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import READ
 from kvql_server.executor import Steps
 from kvql_server.frontends.postgres import wire
-from kvql_server.frontends.redis.messages import admitted
 from kvql_server.frontends.redis.pairs import Message
+from kvql_server.frontends.redis.publishing import admitted
 from kvql_server.frontends.shared.text import TextStatement
 from kvql_server.model.key_ranges import denied
 from kvql_server.request.context import Call

@@ -13,7 +13,7 @@ from kvql_server.frontends.postgres import wire
 from kvql_server.frontends.postgres.auto_parameterization import Known
 from kvql_server.frontends.postgres.connection import Connection
 from kvql_server.frontends.postgres.session import Session
-from kvql_server.frontends.redis.messages import Hub
+from kvql_server.frontends.redis.publishing import Hub
 from kvql_server.frontends.shared.backend import Backend
 from kvql_server.frontends.shared.listener import C, Listener
 

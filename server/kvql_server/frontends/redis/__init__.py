@@ -3,7 +3,7 @@
 ``server`` is the entry point, and ``listener`` accepts connections. ``connection`` receives requests, which
 ``requests`` has split into arguments, and sends the replies. ``session`` carries out the commands of a logged-in user
 with the package ``executor``, so all rules, rights and limits are those of KVQL. ``commands`` has the table of all
-commands. ``chains`` carries out pipelines, ``messages`` and ``channels`` publish and subscribe, and the package
+commands. ``chains`` carries out pipelines, ``publishing`` and ``channels`` publish and subscribe, and the package
 ``scripts`` runs Lua. The commands for collections read their arguments here, and leave the members to
 ``kvql_server.collections``.
 
@@ -23,7 +23,7 @@ A command such as BLPOP that finds nothing returns ``Blocked``. The session then
 ``statements.watching.waiters``, without a transaction, and repeats the command when its key has changed.
 
 A Lua script runs in a child process, and sends its commands back to ``redis.scripts.evaluation``, which carries them
-out in one transaction (ADR 41). PUBLISH only records a message; after the commit, ``redis.messages`` gives it to the
+out in one transaction (ADR 41). PUBLISH only records a message; after the commit, ``redis.publishing`` gives it to the
 subscribers.
 
 ``frontends.shared.backend`` has what the protocols share: logins, the list of sessions, durability and the audit log.

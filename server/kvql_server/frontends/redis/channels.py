@@ -1,4 +1,4 @@
-"""Carry out SUBSCRIBE, PSUBSCRIBE and their opposites. The module ``messages`` delivers what clients publish.
+"""Carry out SUBSCRIBE, PSUBSCRIBE and their opposites. The module ``publishing`` delivers what clients publish.
 
 Channels such as ``__keyspace@0__:key`` also get notifications about changed keys. Redis sends these if
 ``notify-keyspace-events`` is set; this server always does. They come from a WATCH of the namespace, so clients see only
@@ -19,8 +19,8 @@ from kvql_server.engines.base import Entry
 from kvql_server.executor import Work
 from kvql_server.frontends.redis.client import database_of, namespace_of
 from kvql_server.frontends.redis.glob import TOGETHER, matcher
-from kvql_server.frontends.redis.messages import check_name, key_for
 from kvql_server.frontends.redis.pairs import Pairs
+from kvql_server.frontends.redis.publishing import check_name, key_for
 from kvql_server.frontends.redis.replies import Push, Refusal, Several, encode
 from kvql_server.frontends.redis.values import key_of, type_of
 from kvql_server.model.key_ranges import denied

@@ -14,10 +14,10 @@ from kvql_server.frontends.redis import multi, unsupported
 from kvql_server.frontends.redis.channels import Channels
 from kvql_server.frontends.redis.eager import begin
 from kvql_server.frontends.redis.pairs import Message
-from kvql_server.frontends.redis.plain_sets import RUN_MAX, RUN_MIN, run_at
 from kvql_server.frontends.redis.replies import NESTED, Push, Refusal, encode, encode_in_pieces, is_shutdown
 from kvql_server.frontends.redis.requests import TOO_LARGE, Malformed, Requests
 from kvql_server.frontends.redis.session import Session
+from kvql_server.frontends.redis.set_command_batching import RUN_MAX, RUN_MIN, run_at
 from kvql_server.frontends.shared.backend import unforeseen
 from kvql_server.frontends.shared.stream import Stream
 from kvql_server.request.scheduler import TURN_S

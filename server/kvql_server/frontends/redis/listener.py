@@ -14,13 +14,13 @@ from typing import Final
 from kvql.support.packages import install_hint
 from kvql.support.recent import Recent
 from kvql_server.frontends.redis.connection import Connection
+from kvql_server.frontends.redis.durability_wait import SyncLine
 from kvql_server.frontends.redis.info import Usage
-from kvql_server.frontends.redis.messages import Hub
+from kvql_server.frontends.redis.large_hash_warnings import RewriteLog
 from kvql_server.frontends.redis.pairs import Command
-from kvql_server.frontends.redis.rewrites import RewriteLog
+from kvql_server.frontends.redis.publishing import Hub
 from kvql_server.frontends.redis.scan import USERS_MAX, Cursors
 from kvql_server.frontends.redis.scripts.pool import Pool
-from kvql_server.frontends.redis.sync_line import SyncLine
 from kvql_server.frontends.redis.unsupported import RefusalLog
 from kvql_server.frontends.shared.backend import Backend
 from kvql_server.frontends.shared.listener import Listener

@@ -29,11 +29,11 @@ from kvql_server.frontends.redis.eager import begin
 from kvql_server.frontends.redis.language import shown
 from kvql_server.frontends.redis.multi import Multi
 from kvql_server.frontends.redis.pairs import Command, Pairs
-from kvql_server.frontends.redis.plain_sets import RUN_MIN, PlainSet, Request, run_at
 from kvql_server.frontends.redis.replies import NESTED, NO_ARRAY, OK, Blocked, Refusal
 from kvql_server.frontends.redis.scan import Cursors
 from kvql_server.frontends.redis.scripts.evaluation import RUN_SCRIPTS
 from kvql_server.frontends.redis.scripts.pool import Lease
+from kvql_server.frontends.redis.set_command_batching import RUN_MIN, PlainSet, Request, run_at
 from kvql_server.frontends.redis.short import ShortCommands
 from kvql_server.frontends.redis.values import key_of, value_of
 from kvql_server.frontends.shared import audited, text

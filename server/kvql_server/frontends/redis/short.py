@@ -23,8 +23,8 @@ from kvql_server.engines.base import Delete, EngineError, Entry, Put
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.sizes import value_bytes
 from kvql_server.frontends.redis.pairs import DEFAULT, C, Pairs, T
-from kvql_server.frontends.redis.plain_sets import SET_NAMES, Request, plain_set
 from kvql_server.frontends.redis.replies import Refusal
+from kvql_server.frontends.redis.set_command_batching import SET_NAMES, Request, plain_set
 from kvql_server.frontends.redis.values import key_of
 from kvql_server.model import rules
 from kvql_server.model.facts import KEPT

@@ -242,7 +242,7 @@ async def test_a_pipeline_waits_for_mongodb_together(monkeypatch):
 
 async def test_writers_of_one_large_hash_queue_up(door, monkeypatch, caplog):
     monkeypatch.setattr("kvql_server.executor.locking.key_queues.WAIT_S", 60)
-    monkeypatch.setattr("kvql_server.frontends.redis.rewrites.OFTEN", 10)
+    monkeypatch.setattr("kvql_server.frontends.redis.large_hash_warnings.OFTEN", 10)
     wires = [await door.log_in() for _ in range(8)]
     await wires[0]("HSET", "h", "text", "x" * 20_000)
     replies = await asyncio.gather(*[pipeline(wire, [("HINCRBY", "h", "n", 1)] * 4) for wire in wires])

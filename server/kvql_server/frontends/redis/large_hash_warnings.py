@@ -1,4 +1,4 @@
-"""Warn the operator if clients often change fields of large hashes, which writes each hash as a whole."""
+"""Warn the operator if clients often change fields of large hashes, because each change rewrites the whole hash."""
 
 from __future__ import annotations
 

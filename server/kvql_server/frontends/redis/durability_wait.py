@@ -1,4 +1,5 @@
-"""Let the short replies of all connections wait for the disk in one task. A task for each costs a fifth of a SET."""
+"""Let one task wait for the disk on behalf of the short replies of all connections. A task for each costs a fifth of a
+SET."""
 
 from __future__ import annotations
 
