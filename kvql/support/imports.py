@@ -66,7 +66,7 @@ _NEEDED: Final = (
     "kvql.transport.reconnecting",
     "kvql.transport.silence",
     "kvql_server.frontends.local",
-    "kvql_server.frontends.shared.text",
+    "kvql_server.frontends.shared.text_statements",
 )
 """The parts of these that statements need all the same."""
 _STANDARD: Final = ("asyncio", "difflib", "fractions", "hashlib", "logging", "random", "tempfile", "urllib.parse")

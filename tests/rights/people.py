@@ -9,7 +9,7 @@ from kvql_server.catalog.auth import Principal
 from kvql_server.catalog.records import User
 from kvql_server.engines.base import Engine
 from kvql_server.executor import Pages, step
-from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared import text_statements
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.records import change
 
@@ -36,9 +36,11 @@ def answer(session: Session, request: pb.Request | str) -> tuple[Any, ...]:
         request = pb.Request(text=pb.TextCommand(text=request))
     try:
         if request.HasField("text"):
-            for one in text.requests(request):
+            for one in text_statements.requests(request):
                 work = store.executor.work()
-                out.append(_seen(step(text.carry_out(store.executor, one, session.lane, session.principal, work))))
+                out.append(
+                    _seen(step(text_statements.carry_out(store.executor, one, session.lane, session.principal, work)))
+                )
         else:
             work = store.executor.work()
             out.append(_seen(step(store.executor.execute(request, session.lane, session.principal, work))))

@@ -16,7 +16,7 @@ from kvql_server.catalog.auth import Principal
 from kvql_server.catalog.records import Catalog
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Engine
 from kvql_server.executor import Lane
-from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared import text_statements
 from kvql_server.transaction import Transaction
 
 from kvql.compiler import compile_statement
@@ -104,8 +104,8 @@ class World:
     async def run(self, user: str, statements: str) -> Result:
         """Run statements without a connection, and return the result of the last one."""
         executor, lane, result = self._here.service.executor, Lane("shop"), Result()
-        for one in text.requests(pb.Request(text=pb.TextCommand(text=statements))):
-            result = await text.carry_out(executor, one, lane, Principal(user), executor.work())
+        for one in text_statements.requests(pb.Request(text=pb.TextCommand(text=statements))):
+            result = await text_statements.carry_out(executor, one, lane, Principal(user), executor.work())
         return result
 
     async def build(self, given: Given, state: str) -> None:

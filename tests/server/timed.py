@@ -9,7 +9,7 @@ from typing import Any
 from kvql_server.catalog.auth import LOCAL, Principal
 from kvql_server.engines.base import HISTORY_US
 from kvql_server.executor import Executor, Lane, Pages, step
-from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared import text_statements
 from kvql_server.system.clock import ManualClock
 from kvql_server.transaction import Transaction
 
@@ -103,8 +103,8 @@ class Session:
         request.application = self.application
         work = store.executor.work()
         result = Result()
-        for one in text.requests(request):
-            result = step(text.carry_out(store.executor, one, self.lane, self.principal, work))
+        for one in text_statements.requests(request):
+            result = step(text_statements.carry_out(store.executor, one, self.lane, self.principal, work))
             if isinstance(result.rows, Pages):
                 result.rows = list(result.rows)
         return result

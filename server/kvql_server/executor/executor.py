@@ -59,7 +59,7 @@ class Executor:
     """Carries out requests. Requests of the same lane (which must run in order) must be passed one after the other.
 
     Before the caller sends a result or an error to the client, it must wait until the revision ``work.revision`` is
-    durable. A request that contains statements as text must first be converted by ``text.requests``.
+    durable. A request that contains statements as text must first be converted by ``text_statements.requests``.
     """
 
     def __init__(

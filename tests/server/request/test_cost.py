@@ -10,7 +10,7 @@ import grpc
 import pytest
 from kvql_server.executor import Executor, Work
 from kvql_server.frontends.grpc.request_queues import is_long
-from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared import text_statements
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.library.like import Like
 
@@ -116,7 +116,7 @@ async def test_a_long_statement_ends_while_it_is_parsed(here: Here) -> None:
 
 
 async def test_a_text_has_a_limit_of_statements(here: Here, monkeypatch: Any) -> None:
-    monkeypatch.setattr(text, "STATEMENTS_MAX", 1_000)
+    monkeypatch.setattr(text_statements, "STATEMENTS_MAX", 1_000)
     ann = await metadata_of(here.stub, "ann")
     with pytest.raises(grpc.RpcError) as failure:
         await here.stub.Execute(text_of("PUT a 1;" + "SELECT 1;" * 1_000), metadata=ann)

@@ -19,7 +19,7 @@ from kvql_server.engines.hashtable.snapshots import KEYED_PAGE_PAIRS
 from kvql_server.engines.hashtable.store import EXPIRE_STEP
 from kvql_server.executor import Executor, Lane, Pages, Work, step
 from kvql_server.frontends.grpc.request_queues import needs_turns
-from kvql_server.frontends.shared.text import in_turns
+from kvql_server.frontends.shared.text_statements import in_turns
 from kvql_server.request import scheduler
 from kvql_server.request.scheduler import FREE_ROUNDS, Scheduler
 from kvql_server.sql.operators.base import Context

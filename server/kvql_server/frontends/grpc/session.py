@@ -48,7 +48,7 @@ from kvql_server.frontends.grpc.request_queues import (
     not_in_flight,
     stop,
 )
-from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared import text_statements
 from kvql_server.frontends.shared.answers import (
     ANSWER_BYTES,
     COPIES,
@@ -450,10 +450,10 @@ class Session(OpenSession):
                 raise outcome
             await work.turn()
             if request.standalone or request.WhichOneof("command") == "text":
-                async with contextlib.aclosing(text.in_turns(request, work)) as statements:
+                async with contextlib.aclosing(text_statements.in_turns(request, work)) as statements:
                     async for number, one, last in statements:
                         asked = one.request
-                        result = await text.carry_out(self._executor, one, state.lane, self.principal, work)
+                        result = await text_statements.carry_out(self._executor, one, state.lane, self.principal, work)
                         self._service.note(self.principal.name, self.peer, asked, result, state.lane)
                         await self._answer(state, request, work, result, number, last)
                         number += 1  # an error before the next statement belongs to that one

@@ -19,7 +19,7 @@ from kvql_server.catalog.throttle import host_of
 from kvql_server.catalog.tokens import Claims
 from kvql_server.executor import Lane, Work
 from kvql_server.frontends.grpc.hand_over import StartedQuery, claim
-from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared import text_statements
 from kvql_server.frontends.shared.answers import (
     ANSWER_BYTES,
     COPIES,
@@ -105,7 +105,7 @@ class SingleCall(OwnCall):
         room = left = self._service.settings.message_bytes_max - SPARE_BYTES
         try:
             # close the generator at once, because it keeps the parsed message in memory
-            async with aclosing(text.in_turns(request, work, alone=True)) as statements:
+            async with aclosing(text_statements.in_turns(request, work, alone=True)) as statements:
                 async for number, one, _ in statements:
                     asked = one.request
                     if left <= SPARE_BYTES:
@@ -136,8 +136,8 @@ class SingleCall(OwnCall):
         self.account.check()
         self.complete = 0
 
-    async def _carry_out(self, one: text.TextStatement) -> Result:
-        return await text.carry_out(self._service.executor, one, self._lane, self.principal, self._work)
+    async def _carry_out(self, one: text_statements.TextStatement) -> Result:
+        return await text_statements.carry_out(self._service.executor, one, self._lane, self.principal, self._work)
 
     async def _add(self, reply: pb.ExecuteReply, result: Result, number: int, left: int) -> int:
         """Add the result of a statement to the reply, in which ``left`` bytes are free. Returns the number of bytes
@@ -221,7 +221,7 @@ class SingleCall(OwnCall):
         self._admit()
         asked, work = self._request, self._work
         try:
-            one = await text.only(self._request, work, _QUERIES)
+            one = await text_statements.only(self._request, work, _QUERIES)
             if one is None:
                 hint = "use Session or Execute"
                 raise errors.error(errors.NOT_SUPPORTED, "Select requires a single read-only statement", hint=hint)

@@ -13,7 +13,7 @@ from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import Lane, Work
 from kvql_server.frontends.grpc.single import OwnCall
-from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared import text_statements
 from kvql_server.frontends.shared.answers import COPIES, LARGE_BYTES, chunks, fill_progress, fill_rows, write_in_time
 from kvql_server.statements.watching.events import Rows
 from kvql_server.statements.watching.positions import Progress
@@ -44,12 +44,12 @@ class WatchCall(OwnCall):
                 self._watching.close()
 
     async def _begin(self, request: pb.Request, work: Work) -> Result:
-        one = await text.only(request, work, ("watch",))
+        one = await text_statements.only(request, work, ("watch",))
         if one is None:
             raise errors.error(
                 errors.NOT_SUPPORTED, "Watch requires a single WATCH statement", hint="use Session, Execute or Select"
             )
-        result = await text.carry_out(self._service.executor, one, Lane(), self.principal, work)
+        result = await text_statements.carry_out(self._service.executor, one, Lane(), self.principal, work)
         assert isinstance(result.rows, Watching)
         self._watching = result.rows
         return result

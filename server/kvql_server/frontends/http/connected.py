@@ -25,7 +25,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import Pages, Work
 from kvql_server.frontends.http.listener import Connection
 from kvql_server.frontends.http.store_access import Caller, Credentials, Events, Row, StoreAccess
-from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared import text_statements
 from kvql_server.system.settings import Settings
 
 if TYPE_CHECKING:
@@ -162,14 +162,14 @@ class _Call(Caller):
         self.work, self._timeout_s = Work(float("inf")), timeout_ms / 1000 or None  # the store has the time limit
         return self.work
 
-    async def _working(self, one: text.TextStatement) -> _Worker:
+    async def _working(self, one: text_statements.TextStatement) -> _Worker:
         worker = self._worker = self._worker or await self._borrow()
         self.work.check()
         self._namespace = one.request.namespace or self._namespace
         worker.client.namespace = one.request.namespace = self._namespace
         return worker
 
-    async def run(self, one: text.TextStatement) -> Result:
+    async def run(self, one: text_statements.TextStatement) -> Result:
         worker, request = await self._working(one), one.request
         application = request.application or self._claims.application
         worker.client.claims = Claims(application, request.session_comment or self._claims.comment)
@@ -181,14 +181,14 @@ class _Call(Caller):
         try:
             result = await worker.do(run, statement)
         except Error as e:
-            raise text.located(e, one) from None
+            raise text_statements.located(e, one) from None
         self._namespace = result.namespace or self._namespace
         if hasattr(rows := cast(Any, result.rows), "more"):
             result.rows = pages = Pages(_pages(worker, rows), partial(worker.later, rows.close))
-            pages.on_error = lambda e: text.located(e, one)
+            pages.on_error = lambda e: text_statements.located(e, one)
         return result
 
-    async def watch(self, one: text.TextStatement) -> AsyncGenerator[Events, None]:
+    async def watch(self, one: text_statements.TextStatement) -> AsyncGenerator[Events, None]:
         worker = await self._working(one)
         watch = await worker.do(worker.client.watch_exactly, one.request)
         try:
@@ -201,7 +201,7 @@ class _Call(Caller):
                         break
                 yield Events(events, watch.position or "")
         except Error as e:
-            raise text.located(e, one) from None
+            raise text_statements.located(e, one) from None
         finally:
             worker.later(watch.close)
 

@@ -33,7 +33,7 @@ from kvql_server.frontends.http.answers import Results
 from kvql_server.frontends.http.importer import DONE, HEAD, Task
 from kvql_server.frontends.http.store_access import Caller, Row
 from kvql_server.frontends.shared.answers import fill_done, fill_error
-from kvql_server.frontends.shared.text import TextStatement
+from kvql_server.frontends.shared.text_statements import TextStatement
 from kvql_server.request.pages import pages_of
 from kvql_server.system.settings import Settings
 

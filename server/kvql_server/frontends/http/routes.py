@@ -24,7 +24,7 @@ from kvql_server.frontends.http.guard import Guard
 from kvql_server.frontends.http.imports import Imports, Upload
 from kvql_server.frontends.http.listener import Connection
 from kvql_server.frontends.http.store_access import Caller, StoreAccess
-from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared import text_statements
 from kvql_server.frontends.shared.backend import public
 
 Handler = Callable[[Request, Send], Awaitable[Response | None]]
@@ -118,7 +118,7 @@ class Site:
             body = await request_parts.body(request, caller, self.store_access.settings)
             work = await caller.begin(len(body))
             read = partial(_read_query, request, body)
-            asked, statements = read() if len(body) <= text.INLINE_MAX else await work.aside(read)
+            asked, statements = read() if len(body) <= text_statements.INLINE_MAX else await work.aside(read)
             if asked.timeout_ms:
                 work = await caller.begin(timeout_ms=asked.timeout_ms)
             answer = FORMATS[asked.format](
@@ -131,7 +131,7 @@ class Site:
             )
             completed = 0
             try:
-                async with aclosing(text.in_turns(statements, work, alone=True)) as each:
+                async with aclosing(text_statements.in_turns(statements, work, alone=True)) as each:
                     async for number, one, is_last in each:
                         if one.request.HasField("watch") and not one.request.mode:
                             raise one.refuse("WATCH is not supported on this endpoint", "use GET /v1/watch")
@@ -161,7 +161,7 @@ class Site:
             watch = asked.request()
             if position := request.headers.get("last-event-id"):
                 watch.resume = position
-            one = await text.only(watch, await caller.begin(timeout_ms=asked.timeout_ms), ("watch",))
+            one = await text_statements.only(watch, await caller.begin(timeout_ms=asked.timeout_ms), ("watch",))
             if one is None or one.request.mode:
                 raise errors.error(
                     errors.NOT_SUPPORTED, "/v1/watch requires a single WATCH statement", hint="use POST /v1/query"

@@ -24,7 +24,7 @@ from kvql_server.executor import Work
 from kvql_server.frontends.http.listener import Connection
 from kvql_server.frontends.http.metrics import Metrics
 from kvql_server.frontends.http.store_access import Caller, Credentials, Events, StoreAccess
-from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared import text_statements
 from kvql_server.frontends.shared.session import LaneSession
 from kvql_server.request.sessions import FORCE_S
 from kvql_server.statements.admin import status
@@ -183,12 +183,12 @@ class _Call(LaneSession, Caller):
         self.work.share(self._service.scheduler, self.account)
         return self.work
 
-    async def run(self, one: text.TextStatement) -> Result:
+    async def run(self, one: text_statements.TextStatement) -> Result:
         if self._confirm is not None and not self._service.may_lag(one.request, self.lane, self.work.freshness):
             await self.confirm_login()
         return await self.carry_out(one, self.work, self.lane)
 
-    async def watch(self, one: text.TextStatement) -> AsyncGenerator[Events, None]:
+    async def watch(self, one: text_statements.TextStatement) -> AsyncGenerator[Events, None]:
         watching, position = cast(Watching, (await self.run(one)).rows), ""
         try:
             async for rows in watching:

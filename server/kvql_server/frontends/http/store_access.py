@@ -12,7 +12,7 @@ from kvql.result import Result
 from kvql_server.executor import Work
 from kvql_server.frontends.http.listener import Connection
 from kvql_server.frontends.http.metrics import Metrics
-from kvql_server.frontends.shared.text import TextStatement
+from kvql_server.frontends.shared.text_statements import TextStatement
 from kvql_server.system.settings import Settings
 
 Row = tuple[Any, ...]

@@ -895,10 +895,10 @@ class LocalSession:
         self._enter(work.request, work.request.WhichOneof("command"), work)
 
     def _text(self, request: pb.Request, work: LocalWork, was_purging: bool) -> list[Result]:
-        from kvql_server.frontends.shared import text
+        from kvql_server.frontends.shared import text_statements
 
         results: list[Result] = []
-        for single in text.requests(request):
+        for single in text_statements.requests(request):
             work.may_pause = False
             if self._shared.has_due(0):
                 self._finish_purge(was_purging)
@@ -909,12 +909,14 @@ class LocalSession:
             command = single.request.WhichOneof("command")
             if command == "create_index":
                 with self._creating_index(single.request, work, waits=True):
-                    results.append(step(text.carry_out(self._executor, single, self._lane, self._principal, work)))
+                    results.append(
+                        step(text_statements.carry_out(self._executor, single, self._lane, self._principal, work))
+                    )
                 continue
             self._enter(single.request, command, work)
             if command in _QUERIES or single.request.mode == pb.MODE_DRY_RUN:
                 self._allow_pauses(single.request, work)
-            results.append(step(text.carry_out(self._executor, single, self._lane, self._principal, work)))
+            results.append(step(text_statements.carry_out(self._executor, single, self._lane, self._principal, work)))
             if single.request.HasField("purge_rows"):
                 self._shared.erase(_PURGED)
         return results

@@ -19,7 +19,7 @@ from kvql.support.recent import Recent
 from kvql_server.frontends.postgres import in_list_statement_reuse
 from kvql_server.frontends.postgres.prepared import REPEATED_MAX, Prepared, computed, parsed
 from kvql_server.frontends.postgres.session import Session
-from kvql_server.frontends.shared.text import INLINE_MAX
+from kvql_server.frontends.shared.text_statements import INLINE_MAX
 
 _SIGHTS: Final = 1
 _SHAPES_MAX: Final = 64

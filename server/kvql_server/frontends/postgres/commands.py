@@ -22,7 +22,7 @@ from kvql_server.frontends.postgres.portals import ALL, Portal
 from kvql_server.frontends.postgres.prepared import COMMAND_OF, Prepared, table, types_named
 from kvql_server.frontends.postgres.rows import Columns, columns_of
 from kvql_server.frontends.postgres.session import Session
-from kvql_server.frontends.shared.text import TextStatement
+from kvql_server.frontends.shared.text_statements import TextStatement
 from kvql_server.request.reports import PREFIX_COLUMNS
 from kvql_server.sql.describing import Column
 from kvql_server.sql.reading import explain

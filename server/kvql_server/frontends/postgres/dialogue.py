@@ -13,7 +13,7 @@ from kvql_server.frontends.postgres.portals import ALL, Portal
 from kvql_server.frontends.postgres.prepared import Prepared, parsed, types_of
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.backend import public
-from kvql_server.frontends.shared.text import INLINE_MAX, TextStatement, located
+from kvql_server.frontends.shared.text_statements import INLINE_MAX, TextStatement, located
 
 _INLINE_BYTES: Final = 4_096
 """The size of the largest Bind that is read without a thread."""

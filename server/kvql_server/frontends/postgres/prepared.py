@@ -31,7 +31,7 @@ from kvql_server.executor import Work
 from kvql_server.frontends.postgres import in_list_statement_reuse, long_names, values, wire
 from kvql_server.frontends.postgres.rows import Columns, Shape
 from kvql_server.frontends.postgres.statement_fast_path import Repeated
-from kvql_server.frontends.shared.text import INLINE_MAX, STATEMENTS_MAX, TextStatement, located
+from kvql_server.frontends.shared.text_statements import INLINE_MAX, STATEMENTS_MAX, TextStatement, located
 from kvql_server.sql.describing import Column, seen
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.types import class_of

@@ -28,7 +28,7 @@ from kvql_server.frontends.postgres import wire
 from kvql_server.frontends.postgres.advisory import Locks
 from kvql_server.frontends.postgres.channels import Channels
 from kvql_server.frontends.redis.session import START_NAMESPACE
-from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared import text_statements
 from kvql_server.frontends.shared.session import LaneSession
 from kvql_server.model import common_errors
 from kvql_server.request.context import Call
@@ -303,7 +303,7 @@ class Session(LaneSession):
             self.lane.transaction.read_only = self.is_read_only
 
     async def run(
-        self, one: text.TextStatement, work: Work, steps: Steps | None = None, lane: Lane | None = None
+        self, one: text_statements.TextStatement, work: Work, steps: Steps | None = None, lane: Lane | None = None
     ) -> Result:
         """Carry out a request: in the block, or else in another ``lane``."""
         if lane is None:
@@ -414,7 +414,7 @@ class Session(LaneSession):
 
     async def _act(self, work: Work, action: pb.TransactionCommand.Action.ValueType, **more: Any) -> Result:
         request = self.flagged(pb.Request(transaction=pb.TransactionCommand(action=action, **more)))
-        return await self.run(text.TextStatement(None, request, None), work, lane=self.lane)
+        return await self.run(text_statements.TextStatement(None, request, None), work, lane=self.lane)
 
     def fail(self) -> None:
         self._has_failed, self.is_cancelled = True, False

@@ -12,7 +12,7 @@ from kvql.result import Result
 from kvql_server.executor import Steps
 from kvql_server.executor.handlers import handler_of
 from kvql_server.executor.prepared import bound_statements
-from kvql_server.frontends.shared.text import TextStatement
+from kvql_server.frontends.shared.text_statements import TextStatement
 from kvql_server.sql import resolving
 
 if TYPE_CHECKING:

@@ -36,7 +36,7 @@ from kvql_server.frontends.redis.scripts.pool import Lease
 from kvql_server.frontends.redis.set_command_batching import RUN_MIN, PlainSet, Request, run_at
 from kvql_server.frontends.redis.short import ShortCommands
 from kvql_server.frontends.redis.values import key_of, value_of
-from kvql_server.frontends.shared import audited, text
+from kvql_server.frontends.shared import audited, text_statements
 from kvql_server.frontends.shared.session import LaneSession
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.origin import Origin
@@ -381,11 +381,11 @@ class Session(LaneSession):
         asked = pb.Request(namespace=self.namespace, text=command)
         try:
             self._begin(work, long=True)
-            async with aclosing(text.in_turns(asked, work)) as statements:
+            async with aclosing(text_statements.in_turns(asked, work)) as statements:
                 async for _, one, _ in statements:
                     asked = one.request
                     async with self.connection.blocked() if wait_ms_of(asked) else nullcontext():
-                        result = await text.carry_out(self.executor, one, self.lane, self.principal, work)
+                        result = await text_statements.carry_out(self.executor, one, self.lane, self.principal, work)
                     self.note(asked, result)
                     self.namespace = result.namespace or self.namespace
                     reply = await shown(result, work, maps=maps)

@@ -10,7 +10,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Principal
 from kvql_server.catalog.throttle import host_of
 from kvql_server.executor import Steps
-from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared import text_statements
 from kvql_server.frontends.shared.backend import Backend
 from kvql_server.request.lane import Lane
 from kvql_server.request.sessions import STOPPED, OpenSession
@@ -56,11 +56,13 @@ class LaneSession(OpenSession):
         """Log a request if it is audited or was denied."""
         self.backend.note(self.user, self.peer, request, outcome, self.lane)
 
-    async def carry_out(self, one: text.TextStatement, work: Work, lane: Lane, steps: Steps | None = None) -> Result:
+    async def carry_out(
+        self, one: text_statements.TextStatement, work: Work, lane: Lane, steps: Steps | None = None
+    ) -> Result:
         """Carry out a statement, and log it if it is audited or denied."""
         outcome: Result | Error | None = None
         try:
-            outcome = await text.carry_out(self.executor, one, lane, self.principal, work, steps)
+            outcome = await text_statements.carry_out(self.executor, one, lane, self.principal, work, steps)
             return outcome
         except Error as e:
             outcome = e

@@ -20,7 +20,7 @@ from kvql_server.catalog.auth import Principal
 from kvql_server.catalog.users import Listed
 from kvql_server.engines import base
 from kvql_server.executor import Executor, Lane
-from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared import text_statements
 from kvql_server.request.pages import pages_of
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import Settings
@@ -88,8 +88,8 @@ def _stopped(settings: Settings, engine: Any, clock: SystemClock, runner: asynci
         lane, work = Lane(), executor.work()
         rows: list[tuple[Any, ...]] = []
         try:
-            for one in text.requests(request):
-                result = await text.carry_out(executor, one, lane, _SYSTEM, work)
+            for one in text_statements.requests(request):
+                result = await text_statements.carry_out(executor, one, lane, _SYSTEM, work)
                 rows += [row async for page in pages_of(result) for row in page]
         finally:
             lane.rollback()

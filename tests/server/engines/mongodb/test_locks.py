@@ -9,7 +9,7 @@ from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines.mongodb.engine import MongoEngine
 from kvql_server.executor import Executor, Lane
 from kvql_server.executor.locking import statement_locks
-from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared import text_statements
 from kvql_server.system.clock import ManualClock
 
 from kvql.errors import Error
@@ -29,8 +29,8 @@ class Session:
         self.lane = Lane("t", account=executor.sessions.account("ann"))
 
     async def __call__(self, statements):
-        for one in text.requests(pb.Request(text=pb.TextCommand(text=statements))):
-            result = await text.carry_out(self.executor, one, self.lane, LOCAL, self.executor.work())
+        for one in text_statements.requests(pb.Request(text=pb.TextCommand(text=statements))):
+            result = await text_statements.carry_out(self.executor, one, self.lane, LOCAL, self.executor.work())
         return [value for value, *_ in result.rows]
 
     async def waiting(self, statements):

@@ -11,7 +11,7 @@ from kvql_server.engines.mongodb import commit_validation, reading, recent_log_c
 from kvql_server.engines.mongodb.database import Choice
 from kvql_server.engines.mongodb.records import EVERYWHERE, NEVER, encode, span_of, storage_of
 from kvql_server.executor import Executor, Lane, Pages
-from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared import text_statements
 from kvql_server.system.clock import ManualClock
 
 from kvql.errors import Error
@@ -54,8 +54,8 @@ class Asking:
     async def __call__(self, statements):
         executor = self.executor
         try:
-            for one in text.requests(pb.Request(text=pb.TextCommand(text=statements))):
-                result = await text.carry_out(executor, one, self.lane, LOCAL, executor.work())
+            for one in text_statements.requests(pb.Request(text=pb.TextCommand(text=statements))):
+                result = await text_statements.carry_out(executor, one, self.lane, LOCAL, executor.work())
                 rows = (
                     [row async for page in result.rows for row in page]
                     if isinstance(result.rows, Pages)

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared import text_statements
 
 from kvql.protocol.codec import encode_values
 from kvql.v1 import kvql_pb2 as pb
@@ -58,7 +58,7 @@ async def test_a_long_text_is_parsed_in_another_thread(here: Here, monkeypatch: 
     """Parsing megabytes takes seconds. Requests for single pairs must be answered meanwhile."""
     begun = threading.Event()
     may_go_on = threading.Event()
-    parse = text.requests
+    parse = text_statements.requests
 
     def parse_later(*arguments: Any, **options: Any) -> Any:
         begun.set()
@@ -68,7 +68,7 @@ async def test_a_long_text_is_parsed_in_another_thread(here: Here, monkeypatch: 
 
     metadata = await metadata_of(here.stub, "ann")
     await here.stub.Execute(put([("a", 1)]), metadata=metadata)
-    monkeypatch.setattr(text, "requests", parse_later)
+    monkeypatch.setattr(text_statements, "requests", parse_later)
     call = here.stub.Session(metadata=metadata)
     long = pb.TextCommand(text="SELECT 1" + " + 1" * 150_000)
     await call.write(pb.ClientBatch(requests=[request(id=1, lane=1, text=long)]))

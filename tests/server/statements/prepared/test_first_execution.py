@@ -3,7 +3,7 @@
 from contextlib import closing
 
 import pytest
-from kvql_server.frontends.shared import text as texts
+from kvql_server.frontends.shared import text_statements
 from kvql_server.sql.operators.columnar import evaluation
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.statements.prepared import plan_cache, policy
@@ -72,8 +72,8 @@ def test_a_statement_is_planned_once(kind, in_transaction, planners):
 def test_a_text_with_parameters_has_the_hint():
     """HTTP clients send their statements as texts."""
     given = pb.TextCommand(text=STATEMENTS[0], parameters=encode_values([1]))
-    [with_parameters] = texts.requests(pb.Request(text=given))
-    [without] = texts.requests(pb.Request(text=pb.TextCommand(text="SELECT total FROM sales WHERE id = 1")))
+    [with_parameters] = text_statements.requests(pb.Request(text=given))
+    [without] = text_statements.requests(pb.Request(text=pb.TextCommand(text="SELECT total FROM sales WHERE id = 1")))
     assert (with_parameters.request.has_parameters, without.request.has_parameters) == (True, False)
 
 
