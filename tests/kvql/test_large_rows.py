@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from kvql_server.model import rules
+from kvql_server.model import validation
 from kvql_server.system import config
 
 import kvql
@@ -94,11 +94,11 @@ def test_an_engine_limit_counts_both_digits_of_a_byte():
         name = "body"
         type = "bytea"
 
-    limit = rules.ValueLimit(2 << 20)
+    limit = validation.ValueLimit(2 << 20)
     row = Json.dump({"body": "ff" * len(LARGE)})
-    rules.ValueRule(limit=limit, fields=[Column]).check([row])
+    validation.ValueRule(limit=limit, fields=[Column]).check([row])
     with pytest.raises(kvql.DataError, match="too large"):
-        rules.ValueRule(limit=limit, fields=[Column], engine_limit=limit).check([row])
+        validation.ValueRule(limit=limit, fields=[Column], engine_limit=limit).check([row])
 
 
 @pytest.mark.long

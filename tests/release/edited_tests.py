@@ -27,6 +27,7 @@ _MOVED = {
     b"backend._open().revision": b"backend._run(lambda pairs: pairs.revision)",
     b"from kvql_server.executor import taking": b"from kvql_server.executor.commands import taking",
     b"kvql_server.request.context.time": b"kvql_server.request.work.time",
+    b"from kvql_server.model.rules import": b"from kvql_server.model.validation import",
     b"hashtable.sharing.writers.": b"hashtable.multiprocess.writers.",
     b"kvql_server.frontends.local.write_turn.": b"kvql_server.frontends.local.single_writer_lock.",
     b"local import write_turn": b"local import single_writer_lock as write_turn",

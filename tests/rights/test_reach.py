@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from kvql_server.model.key_ranges import Keys
+from kvql_server.model.permitted_key_ranges import Keys
 from kvql_server.sql.expressions import compiled_like
 from kvql_server.statements.admin.grants import pattern_of, prefix_of
 

@@ -6,7 +6,7 @@ import pytest
 from kvql_server.catalog.auth import Principal, Subject, check_login, rights_on
 from kvql_server.catalog.records import Namespace, User
 from kvql_server.executor import Executor
-from kvql_server.model.key_ranges import Keys, Reach
+from kvql_server.model.permitted_key_ranges import Keys, Reach
 from kvql_server.request.search_path import SearchPath
 from kvql_server.statements.admin import grants
 from kvql_server.statements.watching import rights as watch_rights

@@ -42,8 +42,8 @@ from kvql_server.catalog.records import (
     encode,
 )
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Pause, at_once
-from kvql_server.model import rules
-from kvql_server.model.key_ranges import Keys, Reach
+from kvql_server.model import validation
+from kvql_server.model.permitted_key_ranges import Keys, Reach
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
 
@@ -174,7 +174,7 @@ def rights_on(subject: Subject, record: Namespace) -> Rights:
 
 def _new_options(settings: Settings) -> dict[str, Any]:
     options: dict[str, Any] = {} if settings.keys == "word" else {"keys": settings.keys}
-    if settings.max_value_bytes != rules.USUAL_LIMIT.size:
+    if settings.max_value_bytes != validation.USUAL_LIMIT.size:
         options["max_value_bytes"] = settings.max_value_bytes
     return options
 
@@ -341,13 +341,13 @@ class Access:
         self, transaction: Transaction, principal: Principal, name: str
     ) -> tuple[Namespace | None, Rights]:
         """Read the record of a namespace, and return it with the user's rights."""
-        rules.check_known(name)
+        validation.check_known(name)
         subject = await self.subject(transaction, principal)
         record = await self.catalog.namespace(transaction, name)
         if record is None and principal.local and name == self._start_namespace:
             # In a store without a server, the first namespace is created by the first write. If a program reads it
             # earlier, it looks empty.
-            rules.check_namespace(name)
+            validation.check_namespace(name)
             record = await self.catalog.new(transaction, name, principal.name, self.new_options)
         if record is None:
             return None, _NONE
@@ -467,8 +467,8 @@ class Access:
             near = await self.near(transaction, principal, name)
             is_plain = name.isascii() and name.replace("_", "a").isalnum()
             if not (is_plain or await self._has_schema(transaction, principal, name) or (near and "." not in name)):
-                error = rules.namespace_error(name)
-                if "." in name and rules.is_table_name(name) and not is_data_file(name):
+                error = validation.namespace_error(name)
+                if "." in name and validation.is_table_name(name) and not is_data_file(name):
                     error.hint = f"schema {schema_of(name)} does not exist; a dot can only follow a schema name"
                 from kvql_server.model import common_errors
 
@@ -565,7 +565,7 @@ class Access:
         ``right``. ``is_table`` allows a new name with underscores."""
         if right > READ and is_of_catalog(name) and await self.catalog.namespace(transaction, name) is None:
             raise refused(short(name), _READ_ONLY)
-        (rules.check_table if is_table else rules.check_known)(name)
+        (validation.check_table if is_table else validation.check_known)(name)
         subject = await self.subject(transaction, principal)
         record = await self.catalog.namespace(transaction, name)
         if record is not None:
@@ -609,7 +609,7 @@ class Access:
     ) -> None:
         """Raise an error unless the user may create a namespace or table with this name."""
         if not is_table:
-            rules.check_namespace(name)
+            validation.check_namespace(name)
         if "." in name:
             from kvql_server.catalog import schemas
 

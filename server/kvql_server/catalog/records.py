@@ -33,7 +33,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, at_once, me
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.row_layouts import UNCOMMITTED, Conversion, Scrub, Step
 from kvql_server.engines.sizes import PAIR_BYTES
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:

@@ -23,7 +23,7 @@ from kvql.values import Json
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, Put, Unchanged
 from kvql_server.engines.entries import Entry as StoredEntry
 from kvql_server.engines.entries import Meta
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.transaction import Transaction
 
 _PREFIX: Final = "review/"

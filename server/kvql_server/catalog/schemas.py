@@ -23,7 +23,7 @@ from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.auth import READ, WRITE, Subject, rights_on
 from kvql_server.catalog.records import NAMESPACE, SCHEMA, TYPE, Grant, Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.transaction import Transaction
 
 OF_CATALOG: Final = (PG_CATALOG, "information_schema")

@@ -41,7 +41,7 @@ from kvql_server.catalog.records import Catalog, User
 from kvql_server.engines import peers
 from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, StoreFull, Write
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.system.clock import Clock, SystemClock
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction

@@ -21,7 +21,7 @@ from kvql_server.catalog import passwords, scram
 from kvql_server.catalog.records import ADMIN, KNOWN, USER, Catalog, User, encode
 from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.model import rules
+from kvql_server.model import validation
 from kvql_server.system import private_file
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.records import change
@@ -89,7 +89,7 @@ def _listed(path: Path, place: int, row: Any) -> Listed:
     if not isinstance(name, str) or not isinstance(password, str) or not password:
         raise UsersFileError(f"user {place} in {path} must have a username and a non-empty password")
     try:
-        rules.check_user_name(name)
+        validation.check_user_name(name)
         if scram.is_verifier(password):
             scram.parse(password)
     except errors.Error as e:

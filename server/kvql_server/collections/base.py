@@ -20,9 +20,9 @@ from kvql_server.collections.member_pairs import PAGE, Placed, member_pairs, rep
 from kvql_server.engines import admin_interface
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.engines.sizes import PAIR_BYTES, pair_bytes
-from kvql_server.model import rules
-from kvql_server.model.key_ranges import denied
-from kvql_server.model.statement_lines import OWN_MEMBERS, read_line
+from kvql_server.model import validation
+from kvql_server.model.commit_statement_format import OWN_MEMBERS, read_line
+from kvql_server.model.permitted_key_ranges import denied
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import rule_of
 from kvql_server.request.value_rule import value_rule
@@ -109,7 +109,7 @@ class Collection:
         record: Namespace | None,
         entry: Entry | None,
     ) -> None:
-        if entry is not None and not rules.is_head(entry.value):
+        if entry is not None and not validation.is_head(entry.value):
             raise WrongKind.of(key, self.kind)
         self.head = Head(self.kind) if entry is None else Head.of(entry.value)
         if self.head.kind != self.kind:

@@ -15,7 +15,7 @@ from kvql_server.collections.heads import STREAM, Head
 from kvql_server.collections.layout import AFTER, SEPARATOR
 from kvql_server.collections.sorted_sets import score_pair
 from kvql_server.engines.base import Entry
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 
 Pairs = Iterable[tuple[str, Entry]]
 

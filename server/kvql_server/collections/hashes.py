@@ -86,7 +86,7 @@ class Hash(Collection):
         return _items(await self._sample(FIELD, count))
 
     async def set(self, values: Mapping[bytes, bytes], facts: str = "") -> int:
-        """Write fields, and return how many were new. An increment passes ``facts.ADDED``."""
+        """Write fields, and return how many were new. An increment passes ``write_metadata.ADDED``."""
         size = self.size
         async for fields in self.call.work.pieces(list(values)):
             await self.begin([*fields, *[values[field] for field in fields]])

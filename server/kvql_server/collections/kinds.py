@@ -11,7 +11,7 @@ from kvql_server.collections.lists import List
 from kvql_server.collections.sets import Set
 from kvql_server.collections.sorted_sets import SortedSet
 from kvql_server.collections.streams import Stream
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
 

@@ -12,8 +12,8 @@ from kvql_server.collections import layout
 from kvql_server.collections.heads import Head
 from kvql_server.collections.member_pairs import MemberPairs
 from kvql_server.engines.base import Compacted, Snapshot
-from kvql_server.model.rules import is_head
 from kvql_server.model.sameness import is_same_value
+from kvql_server.model.validation import is_head
 from kvql_server.request.work import Work
 from kvql_server.transaction import Transaction
 

@@ -71,7 +71,8 @@ class SortedSet(Collection):
         return scored(zip(places, await self._get(places, is_reply=count > FEW), strict=True))
 
     async def add(self, scores: Mapping[bytes, float], facts: str = "") -> int:
-        """Add members or change their scores, and return how many were new. An increment passes ``facts.ADDED``."""
+        """Add members or change their scores, and return how many were new. An increment passes
+        ``write_metadata.ADDED``."""
         if any(map(math.isnan, scores.values())):
             raise errors.error(errors.INVALID, "a score cannot be NaN")
         size = self.size

@@ -84,8 +84,8 @@ ERASURE_MARK = "erase/"
 MEMBERS: Final = "/members"
 """The end of the name of a storage with the members of collections. For an engine, it is a namespace like any other."""
 READS: Final = "/reads"
-"""The end of the name of a storage with read digests (``model.digests``). Its history ends no later than that of the
-storage that was read. That may be long after the history of the written tables, so it keeps only the time of each
+"""The end of the name of a storage with read digests (``model.read_digests``). Its history ends no later than that of
+the storage that was read. That may be long after the history of the written tables, so it keeps only the time of each
 commit, without its user, comment and statements."""
 
 
@@ -198,8 +198,8 @@ class Put(msgspec.Struct, frozen=True, gc=False, array_like=True):
     value: Any
     expires_at: int | None = None
     facts: str = ""
-    """Describes the write: see ``model.facts``. The engine keeps it with this step of the history, and never with
-    the pair."""
+    """Describes the write: see ``model.write_metadata``. The engine keeps it with this step of the history, and never
+    with the pair."""
 
 
 Origin: TypeAlias = tuple[str, ...] | None

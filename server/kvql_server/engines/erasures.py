@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from kvql.values import Json
 from kvql_server.engines.base import ERASURE_MARK, Change
 from kvql_server.engines.journal_records import LATER, Erased, Step
-from kvql_server.model import digests
-from kvql_server.model.facts import with_earlier_key
+from kvql_server.model import read_digests
+from kvql_server.model.write_metadata import with_earlier_key
 
 OWN_COMMIT: Final = 0
 """Among the ``transitions`` of a mark, this stands for the commit that has the mark."""
@@ -39,7 +39,7 @@ class Erasure(msgspec.Struct, array_like=True):
     unlinked: list[int] = []
     """The revisions of steps that stay, but lose the earlier key in their facts."""
     tokens: frozenset[str] = frozenset()
-    """For a storage with read digests: the tokens whose parts are replaced (``digests.erased``)."""
+    """For a storage with read digests: the tokens whose parts are replaced (``read_digests.erased``)."""
     until: int = 0
     """The last revision to which ``tokens`` apply. The mark has 0, because it doesn't know its own commit."""
 
@@ -58,7 +58,7 @@ class Erasure(msgspec.Struct, array_like=True):
 
     def facts_of(self, step: Step) -> str:
         if self.tokens and step.revision <= self.until:
-            return digests.erased(step.facts, self.tokens)
+            return read_digests.erased(step.facts, self.tokens)
         return with_earlier_key(step.facts, "") if step.revision in self.unlinked else step.facts
 
     def blanked(self, entry: Any) -> Any:

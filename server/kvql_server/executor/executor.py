@@ -29,8 +29,8 @@ from kvql_server.executor.limits.space import Space
 from kvql_server.executor.locking.write_block import LOOK_S, Hold
 from kvql_server.executor.prepared.fast_path import FastPath
 from kvql_server.executor.statement_metrics import Meter
-from kvql_server.model import rules
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model import validation
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.errors import engine_error, memory_error
 from kvql_server.request.lane import Lane
@@ -249,7 +249,7 @@ class Executor:
         self, call: Call, statement: Statement, key: Remembered | None = None, *, queues_for: str = ""
     ) -> Result:
         """Carry out a statement in a transaction of its own, and commit it."""
-        rules.check_comment(call.request.comment)
+        validation.check_comment(call.request.comment)
         scope = on_demand.autocommit.Autocommit(call, statement, key, self.hold, has_peers=self.peers is not None)
         if queues_for:
             scope.contested = call.request.namespace, queues_for

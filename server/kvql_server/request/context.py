@@ -18,7 +18,7 @@ from kvql_server.catalog.auth import Access, Principal
 from kvql_server.catalog.records import MAX_VALUE_BYTES, Namespace
 from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import PutRun, Write
-from kvql_server.model import rules, statement_lines
+from kvql_server.model import commit_statement_format, validation
 from kvql_server.request.lane import Lane
 from kvql_server.request.work import Misspelling, Work
 from kvql_server.system.clock import Clock
@@ -97,7 +97,7 @@ class Call(Struct, eq=False):
         origin = self.lane.origin
         if call_id != origin.call_id:
             with closing(self.engine.snapshot()) as snapshot:
-                origin.call_line = statement_lines.call_line(call_id, snapshot.revision)
+                origin.call_line = commit_statement_format.call_line(call_id, snapshot.revision)
             origin.call_id = call_id
         return origin.call_line
 
@@ -212,28 +212,32 @@ def _has_only_values(request: pb.Request) -> bool:
     return is_insert or (request.write.mode == pb.WRITE_MODE_PUT and not request.write.each)
 
 
-def engine_value_limit(call: Call) -> rules.ValueLimit | None:
+def engine_value_limit(call: Call) -> validation.ValueLimit | None:
     """Return the storage engine's own limit on the size of a value, or None if it has none."""
     size = call.engine.abilities.value_bytes_max
-    return None if size is None else rules.ValueLimit(size, " with this storage engine", rules.LARGEST_LIMIT.hint)
+    return (
+        None
+        if size is None
+        else validation.ValueLimit(size, " with this storage engine", validation.LARGEST_LIMIT.hint)
+    )
 
 
-def value_limit(call: Call | None, record: Namespace) -> rules.ValueLimit:
+def value_limit(call: Call | None, record: Namespace) -> validation.ValueLimit:
     """Return the size limit for the values of a namespace. A server accepts no value that it couldn't send back.
 
     Without ``call``, only the namespace's own option is considered."""
     size = record.options.get(MAX_VALUE_BYTES)
     if size is None:
-        return rules.USUAL_LIMIT
-    limits = [rules.LARGEST_LIMIT if size == rules.LARGEST_LIMIT.size else rules.ValueLimit(size)]
+        return validation.USUAL_LIMIT
+    limits = [validation.LARGEST_LIMIT if size == validation.LARGEST_LIMIT.size else validation.ValueLimit(size)]
     if call is None:
         return limits[0]
     if (of_engine := engine_value_limit(call)) is not None:
         limits.append(of_engine)
     if call.is_served:
-        sent = max(call.settings.message_bytes_max - _ENVELOPE_BYTES, rules.USUAL_LIMIT.size)
+        sent = max(call.settings.message_bytes_max - _ENVELOPE_BYTES, validation.USUAL_LIMIT.size)
         limits.append(
-            rules.ValueLimit(
+            validation.ValueLimit(
                 sent, " with this server's message_bytes_max", "increase the server's message_bytes_max setting"
             )
         )

@@ -51,8 +51,8 @@ from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, Put
 from kvql_server.engines.peers import PROVISIONAL
 from kvql_server.engines.sizes import pair_bytes
-from kvql_server.model import rules
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model import validation
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.request.sessions import Sessions
 from kvql_server.transaction import Transaction
@@ -137,14 +137,14 @@ class Key:
         if call.principal.id:
             user += f" {call.principal.id}"
         if key:
-            rules.check_idempotency_key(key)
+            validation.check_idempotency_key(key)
             if request.repeat_key:
                 raise errors.error(errors.INVALID, "a request cannot have both idempotency_key and repeat_key")
             return cls(call, f"{OUTCOME}{key.hex()}/{user}", key, 0, _hash(call))
         key = request.repeat_key
         if not key:
             return None
-        rules.check_idempotency_key(key)
+        validation.check_idempotency_key(key)
         if not request.repeat_sequence:
             raise errors.error(errors.INVALID, "repeat_key requires repeat_sequence")
         return cls(call, f"{OUTCOME}{key.hex()}+/{user}", b"", request.repeat_sequence, _hash(call) or b"COMMIT")

@@ -14,8 +14,8 @@ from kvql.language.names import sql_table
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, quote
 from kvql_server.catalog.records import Namespace
-from kvql_server.model import rules
-from kvql_server.model.rules import KeyRule
+from kvql_server.model import validation
+from kvql_server.model.validation import KeyRule
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
 
@@ -64,8 +64,8 @@ def check_keys(
     pairs."""
     if record.options.get(KEYS) == ANY and not new:
         return
-    if not rules.keys_are_valid(keys, allows_text(record), new):
-        rules.check_keys(keys, rule_of(transaction, namespace, record)._replace(new=new))
+    if not validation.keys_are_valid(keys, allows_text(record), new):
+        validation.check_keys(keys, rule_of(transaction, namespace, record)._replace(new=new))
 
 
 async def change_rule(transaction: Transaction, call: Call, namespace: str, record: Namespace, *, text: bool) -> None:
@@ -75,9 +75,9 @@ async def change_rule(transaction: Transaction, call: Call, namespace: str, reco
         return
     async for page in transaction.scan(namespace, order="any"):
         await call.work.turn()
-        if not page.keys or rules.keys_are_valid(page.keys, text):
+        if not page.keys or validation.keys_are_valid(page.keys, text):
             continue
-        key = next(key for key in page.keys if not rules.keys_are_valid((key,), text))
+        key = next(key for key in page.keys if not validation.keys_are_valid((key,), text))
         listing = f"SELECT key FROM {sql_table(namespace)} WHERE key LIKE '%.%' OR key LIKE '% %'"
         raise errors.error(
             errors.INVALID,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvql_server.catalog.records import Namespace
-from kvql_server.model.rules import USUAL_LIMIT, ValueRule
+from kvql_server.model.validation import USUAL_LIMIT, ValueRule
 from kvql_server.request.context import Call, engine_value_limit, value_limit
 
 

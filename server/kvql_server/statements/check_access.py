@@ -16,8 +16,8 @@ from kvql_server.catalog import view_names
 from kvql_server.catalog.auth import NAMES, READ, WRITE, Subject, is_of_catalog, rights_on
 from kvql_server.catalog.records import Grant, Namespace
 from kvql_server.engines.base import Compacted
-from kvql_server.model import rules
-from kvql_server.model.key_ranges import Keys
+from kvql_server.model import validation
+from kvql_server.model.permitted_key_ranges import Keys
 from kvql_server.request.context import SUBQUERIES_MAX, Call
 from kvql_server.request.sequence_aliases import real_name
 from kvql_server.sql import schemas
@@ -80,7 +80,7 @@ async def check(transaction: Transaction, call: Call) -> Result:
         if is_listed and not (await schemas.load(transaction, call)).hides_catalog(needs.namespace):
             rows.append((True, NAMES[READ], needs.namespace, "everybody may read the catalog"))
             continue
-        rules.check_known(needs.namespace)
+        validation.check_known(needs.namespace)
         record = await call.access.catalog.namespace(transaction, needs.namespace)
         row = await _row(transaction, call, subject, needs, record)
         is_purged = command.statement.HasField("purge_rows") and not needs.is_source

@@ -16,8 +16,8 @@ from kvql.values import Type, from_micros
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Entry
-from kvql_server.model import rules
-from kvql_server.model.rules import KeyRule
+from kvql_server.model import validation
+from kvql_server.model.validation import KeyRule
 from kvql_server.request import expiry
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import check_keys, padded, rule_of
@@ -145,7 +145,7 @@ async def _get_each(transaction: Transaction, call: Call, keys: Sequence[str]) -
                 newest = max(newest, entry.revision)
             elif len(failures) < ERRORS_MAX:
                 rule = rule or rule_of(transaction, namespace, record)._replace(new=False)
-                error = rules.key_error(key, 1, rule) or missing(key, 1)
+                error = validation.key_error(key, 1, rule) or missing(key, 1)
                 error.statement = index
                 if call.lane.transaction is not None or call.request.on_error == pb.ON_ERROR_STOP:
                     raise error
@@ -225,7 +225,7 @@ async def rename(transaction: Transaction, call: Call) -> Result:
         raise missing(key, 1)
     if await transaction.get(namespace, new_key) is not None:
         raise exists(new_key, 2)
-    if rules.is_head(entry.value):
+    if validation.is_head(entry.value):
         await _rename_collection(transaction, call, namespace, key, new_key)
         return Result(row_count=1)
     facts = await transaction.writing.facts_of_move(namespace, key)
@@ -245,11 +245,11 @@ async def _rename_collection(transaction: Transaction, call: Call, namespace: st
 async def expire(transaction: Transaction, call: Call) -> Result:
     """Carry out EXPIRE, which sets the time to live of a pair, or PERSIST, which removes it. Clients send PERSIST as an
     EXPIRE with the time 0."""
-    from kvql_server.model.facts import KEPT
+    from kvql_server.model.write_metadata import KEPT
 
     command = call.request.expire
     if command.ttl_ms:
-        rules.check_ttl(command.ttl_ms)
+        validation.check_ttl(command.ttl_ms)
     namespace, _, [key] = await _opened(transaction, call, [command.key], writes=True)
     entry = await transaction.get(namespace, key)
     if entry is None:

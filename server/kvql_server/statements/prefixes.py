@@ -25,8 +25,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.collections.heads import Head
 from kvql_server.engines.base import Entry, Page
 from kvql_server.engines.sizes import PAIR_BYTES
-from kvql_server.model.key_ranges import prefix_end
-from kvql_server.model.rules import is_head
+from kvql_server.model.permitted_key_ranges import prefix_end
+from kvql_server.model.validation import is_head
 from kvql_server.request.context import Call
 from kvql_server.request.reports import PREFIX_COLUMNS, Report, RowPages
 from kvql_server.sql import expressions

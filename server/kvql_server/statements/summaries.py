@@ -15,7 +15,7 @@ from kvql.printer.words import members_of
 from kvql.result import Notice, Result, WarningNotice
 from kvql_server.collections.heads import summary
 from kvql_server.engines.errors import Unusual
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 from kvql_server.request.context import Call
 from kvql_server.request.pages import Pages
 

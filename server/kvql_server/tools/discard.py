@@ -43,7 +43,7 @@ from kvql_server.engines.hashtable.persistence.changes import Changes
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.journal_records import Erased
 from kvql_server.engines.store_lock import Lock
-from kvql_server.model.statement_lines import TRANSACTION_LINE
+from kvql_server.model.commit_statement_format import TRANSACTION_LINE
 from kvql_server.sql.history.retention import index_definitions
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.logs import logger

@@ -37,7 +37,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Page
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.entries import Entry, Meta
 from kvql_server.engines.hashtable.table import ALWAYS
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.sql.history import retention
 from kvql_server.sql.history.as_of import describe_period
 from kvql_server.system.accounts import MAX_UNREVIEWED_ROWS

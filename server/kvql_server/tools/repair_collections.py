@@ -19,7 +19,7 @@ from kvql_server.collections.sorted_sets import score_pair
 from kvql_server.engines.base import Delete, Put, Write, members_storage
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.model.redis_texts import value_of
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 from kvql_server.tools.stored_catalog import with_prefix
 
 

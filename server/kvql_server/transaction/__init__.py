@@ -32,7 +32,7 @@ from kvql.result import Notice
 from kvql_server.engines import base
 from kvql_server.engines.base import Conflict, Duplicate, Engine, Entry, Guard, Order, Page, Put
 from kvql_server.engines.row_layouts import Conversion
-from kvql_server.model.key_ranges import Range, Reach
+from kvql_server.model.permitted_key_ranges import Range, Reach
 from kvql_server.transaction.committing import Commit, remove_file
 from kvql_server.transaction.conflicts import duplicate_error
 from kvql_server.transaction.guards import Guards

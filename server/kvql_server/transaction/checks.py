@@ -6,7 +6,7 @@ from collections.abc import MutableMapping
 from typing import Any
 
 from kvql_server.engines.base import Delete, Put
-from kvql_server.model.key_ranges import Reach
+from kvql_server.model.permitted_key_ranges import Reach
 
 
 class Checks:

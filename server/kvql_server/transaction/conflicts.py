@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from kvql import errors
 from kvql.errors import Error
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Duplicate, IndexUnchanged, NoDuplicates, RangeUnchanged
-from kvql_server.model.key_ranges import Reach
+from kvql_server.model.permitted_key_ranges import Reach
 
 if TYPE_CHECKING:
     from kvql_server.transaction import Transaction

@@ -18,7 +18,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Entry, IndexUncha
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import Definition, Found, Search, key_of
 from kvql_server.engines.row_layouts import Conversion
-from kvql_server.model.key_ranges import Reach
+from kvql_server.model.permitted_key_ranges import Reach
 from kvql_server.transaction.guards import Parent
 
 if TYPE_CHECKING:

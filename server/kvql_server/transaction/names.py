@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
-from kvql_server.model.key_ranges import Range, Reach
+from kvql_server.model.permitted_key_ranges import Range, Reach
 
 
 class Names:

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql.support.records import NamedTuple
 from kvql_server.engines.base import Put
-from kvql_server.model.key_ranges import prefix_end
-from kvql_server.model.rules import is_head
+from kvql_server.model.permitted_key_ranges import prefix_end
+from kvql_server.model.validation import is_head
 
 if TYPE_CHECKING:
     from kvql_server.transaction.write_set import WriteSet

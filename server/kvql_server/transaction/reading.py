@@ -11,7 +11,7 @@ from kvql_server.engines import base
 from kvql_server.engines.admin_interface import Figures
 from kvql_server.engines.base import Delete, Entry, Order, Page, PartialEntry, Put, PutNew, WholeEntry
 from kvql_server.engines.errors import FrameTooNew, NotLoaded, Unusual
-from kvql_server.model.key_ranges import Range
+from kvql_server.model.permitted_key_ranges import Range
 from kvql_server.transaction.converted import converted
 from kvql_server.transaction.guards import Guards, Parent
 from kvql_server.transaction.interfaces import Decided, merge

@@ -9,7 +9,7 @@ from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Entry, Put
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.sizes import value_bytes
-from kvql_server.model import facts, statement_lines
+from kvql_server.model import commit_statement_format, write_metadata
 from kvql_server.transaction.head_watch import HeadWatch
 from kvql_server.transaction.write_set import for_writes
 
@@ -99,7 +99,7 @@ class ShortTransaction:
         """Make a commit of ``own``. After a command that has failed, no other one may follow."""
         writes = list(self.own.values())
         if self.read_lines:
-            line = statement_lines.added(line, self.read_lines)
+            line = commit_statement_format.added(line, self.read_lines)
         if self.heads is not None:
             line = for_writes(line, writes)
         self.own = {}
@@ -136,4 +136,4 @@ class ShortTransaction:
         self.watch_heads(storage).changed.add(key)
 
     async def facts_of_move(self, namespace: str, key: str) -> str:
-        return facts.with_earlier_key(facts.KEPT, key)
+        return write_metadata.with_earlier_key(write_metadata.KEPT, key)

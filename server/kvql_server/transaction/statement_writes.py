@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql.changes import Changes, of_table, summed
 from kvql.result import Notice
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Pause
-from kvql_server.model.key_ranges import Reach
+from kvql_server.model.permitted_key_ranges import Reach
 
 if TYPE_CHECKING:
     from kvql_server.transaction.batches import Batch, Batches

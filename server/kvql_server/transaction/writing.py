@@ -12,7 +12,7 @@ from kvql.changes import Changes
 from kvql.language.full_names import is_temporary
 from kvql.values import Json, encoded_size
 from kvql_server.engines.base import NEW_KEY, SYSTEM_NAMESPACE, Delete, Origin, Put, PutNew, members_storage
-from kvql_server.model.key_ranges import denied
+from kvql_server.model.permitted_key_ranges import denied
 from kvql_server.transaction.interfaces import Work
 from kvql_server.transaction.reading import Reading
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, StatementWrites
@@ -76,7 +76,7 @@ class Writing:
         facts: str = "",
     ) -> None:
         """Write a pair. ``is_checked`` says that it satisfies the constraints and unique indexes. ``effect`` says how
-        the write counts in ``statement_writes``; None leaves it out. ``model.facts`` describes ``facts``."""
+        the write counts in ``statement_writes``; None leaves it out. ``model.write_metadata`` describes ``facts``."""
         self._check_writable(namespace, key)
         if self._writes.must_spill:
             self._spill()
@@ -88,7 +88,7 @@ class Writing:
         if own is not None or namespace in self._writes.cleared:
             earlier = own.facts if isinstance(own, Put) and self._reading.lives(own) else ""
             if earlier != facts:
-                from kvql_server.model.facts import combined
+                from kvql_server.model.write_metadata import combined
 
                 facts = combined(earlier, facts)
         put = (PutNew if is_new else Put)(namespace, key, value, expires_at, facts)
@@ -301,19 +301,19 @@ class Writing:
     async def facts_of_move(self, namespace: str, key: str, *, is_stored: bool = False) -> str:
         """Return the facts that a row gets under another key. Call this before it is deleted. Pass ``is_stored`` if
         it is known that the key existed before the transaction."""
-        from kvql_server.model import facts
+        from kvql_server.model import write_metadata
 
         storage = self._names.storage(namespace)
         own = self._writes.write(storage, key)
         if not isinstance(own, Put):
-            return facts.with_earlier_key(facts.KEPT, key)
-        if facts.earlier_key(own.facts):
+            return write_metadata.with_earlier_key(write_metadata.KEPT, key)
+        if write_metadata.earlier_key(own.facts):
             return own.facts
         if isinstance(own, PutNew) or storage in self._writes.cleared:
             return ""
         # if this transaction has inserted the row, the history must not get its first key
         has_existed = is_stored or await self._snapshots.current.get(storage, key) is not None
-        return facts.with_earlier_key(own.facts, key) if has_existed else ""
+        return write_metadata.with_earlier_key(own.facts, key) if has_existed else ""
 
     def move_from(self, namespace: str, key: str) -> int:
         """Delete a row that gets another key. Pass the result to ``move_to``, so that it counts as one change."""

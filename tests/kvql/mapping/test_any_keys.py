@@ -9,7 +9,7 @@ from fractions import Fraction
 from uuid import UUID
 
 import pytest
-from kvql_server.model.rules import keys_are_valid
+from kvql_server.model.validation import keys_are_valid
 
 import kvql
 from kvql.mapping.any_keys import listed_key, stored_key

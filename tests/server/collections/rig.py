@@ -15,7 +15,7 @@ from kvql_server.engines.base import members_storage
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.executor import Executor, Lane, Pages
 from kvql_server.executor.handlers import Steps
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 from kvql_server.request.scheduler import Scheduler
 from kvql_server.system.clock import ManualClock
 from kvql_server.system.settings import Settings

@@ -7,7 +7,7 @@ import math
 import pytest
 from kvql_server.collections import heads, kinds, layout
 from kvql_server.collections.base import WrongKind
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 
 from kvql.values import Json
 from tests.server.collections.rig import Rig

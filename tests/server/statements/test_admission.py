@@ -1,7 +1,7 @@
 """Each rule of a namespace holds for each way of writing, and each option follows its record."""
 
 import pytest
-from kvql_server.model import rules
+from kvql_server.model import validation
 
 import kvql
 from kvql import errors
@@ -128,7 +128,7 @@ OTHER_NEW_KEYS = {
 
 def add_a_rule_for_keys(monkeypatch):
     """Refuse keys that begin with ``bad``, in the two places that the recipe for a new option names."""
-    admits, key_error = rules.KeyRule.admits, rules.key_error
+    admits, key_error = validation.KeyRule.admits, validation.key_error
 
     def new_admits(rule, keys, *rest, **options):
         return not any(key.startswith("bad") for key in keys) and admits(rule, keys, *rest, **options)
@@ -136,8 +136,8 @@ def add_a_rule_for_keys(monkeypatch):
     def new_error(key, item, rule):
         return errors.error(errors.INVALID, "a bad key") if key.startswith("bad") else key_error(key, item, rule)
 
-    monkeypatch.setattr(rules.KeyRule, "admits", new_admits)
-    monkeypatch.setattr(rules, "key_error", new_error)
+    monkeypatch.setattr(validation.KeyRule, "admits", new_admits)
+    monkeypatch.setattr(validation, "key_error", new_error)
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -159,14 +159,14 @@ def test_a_new_rule_for_keys_reaches_every_other_new_key(con, way, monkeypatch):
 def add_a_rule_for_values(monkeypatch):
     """Refuse values that contain 666, in the one place that the recipe for a new option names. Like a real option,
     the rule only applies if it was built from the namespace's record."""
-    check = rules.ValueRule.check
+    check = validation.ValueRule.check
 
     def new_check(rule, values, item=0):
-        if rule.limit is not rules.LARGEST_LIMIT and any("666" in str(value) for value in values):
+        if rule.limit is not validation.LARGEST_LIMIT and any("666" in str(value) for value in values):
             raise errors.error(errors.INVALID, "a bad value")
         check(rule, values, item)
 
-    monkeypatch.setattr(rules.ValueRule, "check", new_check)
+    monkeypatch.setattr(validation.ValueRule, "check", new_check)
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -181,8 +181,10 @@ def test_a_new_rule_for_values_reaches_each_way_of_writing_rows(con, way, monkey
     con.executescript(row_writes.SETUP)
     add_a_rule_for_values(monkeypatch)
     if way == "cascade":  # only the child's row may break the rule
-        check = rules.ValueRule.check
-        monkeypatch.setattr(rules.ValueRule, "check", lambda rule, *rest: len(rule.fields) > 1 and check(rule, *rest))
+        check = validation.ValueRule.check
+        monkeypatch.setattr(
+            validation.ValueRule, "check", lambda rule, *rest: len(rule.fields) > 1 and check(rule, *rest)
+        )
     with pytest.raises(kvql.Error, match="action of foreign key .* failed" if way == "cascade" else "a bad value"):
         row_writes.WAYS[way](con, 666)
 

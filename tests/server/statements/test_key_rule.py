@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 from kvql_server.catalog.auth import Principal
 from kvql_server.engines.base import Put, Transaction
 from kvql_server.executor import Work, step
-from kvql_server.model import rules
-from kvql_server.model.rules import KeyRule
+from kvql_server.model import validation
+from kvql_server.model.validation import KeyRule
 from kvql_server.system.settings import Settings
 from kvql_shell.render import Format, Style, write_rows
 
@@ -27,7 +27,7 @@ from kvql.v1 import kvql_pb2 as pb
 from tests.repetitions import enough
 from tests.server.busy import GAP_MAX_S, BusyStore
 from tests.server.frontends.grpc.test_watch_wire import Watch, watch
-from tests.server.model.test_rules import commands
+from tests.server.model.test_validation import commands
 from tests.server.support import Wire, command, get, put
 from tests.server.timed import ENGINES, TimedStore
 
@@ -84,9 +84,9 @@ def test_good_keys_are_kept_as_they_are(texts: Wire) -> None:
 @given(st.lists(st.one_of(st.sampled_from([*GOOD, *BAD.values()]), st.text(max_size=4)), min_size=1, max_size=4))
 def test_the_bulk_check_agrees_with_the_single_one(keys: list[str]) -> None:
     for text in (False, True):
-        wrong = [rules.key_error(key, 1, KeyRule(text)) is not None for key in keys]
-        assert [rules.keys_are_valid([key], text) for key in keys] == [not each for each in wrong]
-        assert rules.keys_are_valid(keys, text) == (not any(wrong))
+        wrong = [validation.key_error(key, 1, KeyRule(text)) is not None for key in keys]
+        assert [validation.keys_are_valid([key], text) for key in keys] == [not each for each in wrong]
+        assert validation.keys_are_valid(keys, text) == (not any(wrong))
 
 
 PIECES = st.one_of(
@@ -101,7 +101,7 @@ PIECES = st.one_of(
 @given(st.lists(PIECES, min_size=1, max_size=12).map("".join).map(str.strip), st.sampled_from(["x", 1, "two words"]))
 def test_every_allowed_key_comes_back_from_its_statements(key: str, value: Any) -> None:
     """Write keys with parameters, with printed statements, and with ``--format kvql`` into another namespace."""
-    if not rules.keys_are_valid([key], text=True):
+    if not validation.keys_are_valid([key], text=True):
         return
     with kvql.connect(":memory:", autocommit=True) as con:
         con.execute("CREATE NAMESPACE main WITH (keys = 'text')")
@@ -120,7 +120,7 @@ def test_no_format_character_but_joiners_is_allowed() -> None:
     allowed = [
         c
         for c in map(chr, range(0x110000))
-        if unicodedata.category(c) == "Cf" and rules.keys_are_valid([f"\u0645{c}\u0645"], text=True)
+        if unicodedata.category(c) == "Cf" and validation.keys_are_valid([f"\u0645{c}\u0645"], text=True)
     ]
     visible = [c for c in allowed if c not in "\u200c\u200d"]
     # these format characters are visible, before numbers or verses

@@ -21,7 +21,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Clear, Conflict, 
 from kvql_server.engines.foreign import EXPIRES_AT, PARTS, VALUE, ForeignStore
 from kvql_server.engines.hashtable.engine import HashTableEngine
 from kvql_server.engines.hashtable.memory import MemoryRunner, new_log
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.system.clock import Clock
 
 WRITES_MAX: Final = 1_000

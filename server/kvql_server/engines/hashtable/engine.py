@@ -15,7 +15,7 @@ from kvql_server.engines.definitions import journal_name
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import MeasuredFiles
 from kvql_server.engines.hashtable.persistence.room import WORTH_BYTES
-from kvql_server.model.statement_lines import without_facts
+from kvql_server.model.commit_statement_format import without_facts
 from kvql_server.system.cached import cached
 
 if TYPE_CHECKING:

@@ -37,7 +37,7 @@ from kvql_server.engines.peers import PROVISIONAL, Alone, Send, too_large
 from kvql_server.engines.row_layouts import Scrub
 from kvql_server.engines.sizes import value_bytes
 from kvql_server.engines.store_lock import Lock
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.system.budget import default_budget
 from kvql_server.system.clock import Clock
 

@@ -32,7 +32,7 @@ from kvql_server.executor.limits import reversibility
 from kvql_server.executor.limits.commit_effects import CommitEffects, Effect, expires_sooner
 from kvql_server.executor.limits.review_budget import Charge, OverLimit, RowCount
 from kvql_server.executor.limits.space import Space
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 from kvql_server.request.context import Call
 from kvql_server.statements.write import batches
 from kvql_server.system.accounts import MAX_CHANGED_ROWS, MAX_UNREVIEWED_ROWS, limit_text, row_limits

@@ -20,8 +20,8 @@ from kvql_server.engines import definitions
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Clear, Delete, Entry, Put, Write, members_storage
 from kvql_server.engines.journal_records import STATE_BYTES, STEP_BYTES, state_bytes
 from kvql_server.engines.sizes import pair_bytes
-from kvql_server.model.key_ranges import prefix_end
-from kvql_server.model.rules import is_head
+from kvql_server.model.permitted_key_ranges import prefix_end
+from kvql_server.model.validation import is_head
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
 

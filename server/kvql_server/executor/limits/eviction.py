@@ -29,7 +29,7 @@ from kvql_server.engines.admin_interface import ManagedEngine, file_reading
 from kvql_server.engines.base import EngineError, Page, Pause, Unchanged
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.executor import on_demand
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 from kvql_server.system.logs import logger
 
 MARKED_SHARE: Final = 0.8

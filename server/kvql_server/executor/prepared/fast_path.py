@@ -30,7 +30,7 @@ from kvql_server.engines import admin_interface, base
 from kvql_server.engines.base import NO_SHIELD, SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
 from kvql_server.executor import on_demand
-from kvql_server.model.statement_lines import with_call
+from kvql_server.model.commit_statement_format import with_call
 from kvql_server.request.context import Call
 from kvql_server.request.errors import NotAdmitted, engine_error
 from kvql_server.request.lane import Lane

@@ -15,7 +15,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Guard, 
 from kvql_server.executor import on_demand
 from kvql_server.executor.locking.write_block import Hold
 from kvql_server.executor.transactions.locking_and_retry import ReadCommitted, Serializable
-from kvql_server.model import common_errors, rules
+from kvql_server.model import common_errors, validation
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.errors import about
@@ -64,7 +64,7 @@ async def carry_out(call: Call, hold: Hold) -> Result:
 async def _act(call: Call) -> Result:
     command = call.request.transaction
     if call.request.idempotency_key and command.action != pb.TransactionCommand.COMMIT:
-        rules.check_idempotency_key(call.request.idempotency_key)
+        validation.check_idempotency_key(call.request.idempotency_key)
         raise refused_inside()
     if command.action in _SAVEPOINTS:
         return await _savepoint(call, command.action, command.name)
@@ -163,7 +163,7 @@ async def _savepoint(call: Call, action: int, name: str) -> Result:
         raise errors.error(errors.NO_TRANSACTION, what, hint="start one with BEGIN")
     if transaction.failed and (action != pb.TransactionCommand.ROLLBACK_TO or transaction.failure):
         raise aborted(transaction)
-    rules.check_savepoint(name)
+    validation.check_savepoint(name)
     writes = transaction.writes
     block = call.lane.open_block
     with about(1, pb.PART_NAME):

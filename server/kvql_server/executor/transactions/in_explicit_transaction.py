@@ -13,7 +13,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import handlers, lifecycle, on_demand
 from kvql_server.executor.handlers import HANDLERS, NO_NEEDS, Steps
 from kvql_server.executor.transactions import control
-from kvql_server.model import rules
+from kvql_server.model import validation
 from kvql_server.request import idempotency
 from kvql_server.request.context import STATEMENT_TIME, Call, Statement
 from kvql_server.request.pages import Pages
@@ -85,12 +85,12 @@ async def _prepare(block: ExplicitTransaction, call: Call, *, writes: bool) -> l
 
     # Check the request. A read-only transaction may write only to temporary tables.
     if writes and request.idempotency_key:
-        rules.check_idempotency_key(request.idempotency_key)
+        validation.check_idempotency_key(request.idempotency_key)
         raise idempotency.refused_inside()
     must_be_temporary = writes and transaction.read_only and request.mode not in _WRITE_NOTHING
     if must_be_temporary and not call.lane.path.temporary:
         raise _read_only()
-    rules.check_comment(request.comment)
+    validation.check_comment(request.comment)
     if writes and request.mode in (pb.MODE_RUN, pb.MODE_EXPLAIN_ANALYZE):
         transaction.writes.comment = request.comment or transaction.writes.comment
         transaction.writes.session_comment = call.lane.origin.comment

@@ -15,7 +15,7 @@ from kvql_server.frontends.postgres import wire
 from kvql_server.frontends.redis.pairs import Message
 from kvql_server.frontends.redis.publishing import admitted
 from kvql_server.frontends.shared.text_statements import TextStatement
-from kvql_server.model.key_ranges import denied
+from kvql_server.model.permitted_key_ranges import denied
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
 

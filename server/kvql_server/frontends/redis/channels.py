@@ -23,7 +23,7 @@ from kvql_server.frontends.redis.pairs import Pairs
 from kvql_server.frontends.redis.publishing import check_name, key_for
 from kvql_server.frontends.redis.replies import Push, Refusal, Several, encode
 from kvql_server.frontends.redis.values import key_of, type_of
-from kvql_server.model.key_ranges import denied
+from kvql_server.model.permitted_key_ranges import denied
 from kvql_server.model.redis_texts import bytes_of_key
 from kvql_server.statements.watching.watcher import Watching
 

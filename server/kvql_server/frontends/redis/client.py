@@ -12,7 +12,7 @@ from kvql_server.frontends.redis.replies import OK, SYNTAX, Refusal, Status
 from kvql_server.frontends.redis.unsupported import UnknownSubcommand
 from kvql_server.frontends.redis.values import integer_of
 from kvql_server.frontends.shared.backend import wrong_login
-from kvql_server.model import rules
+from kvql_server.model import validation
 from kvql_server.system.settings import Settings
 
 if TYPE_CHECKING:
@@ -116,7 +116,7 @@ def namespace_of(index: bytes) -> str:
         if len(index) > 4:
             raise Refusal("ERR DB index is out of range")
         return f"db{int(index)}" if int(index) else "main"
-    rules.check_known(name)
+    validation.check_known(name)
     return name
 
 

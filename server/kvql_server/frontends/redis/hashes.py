@@ -30,9 +30,9 @@ from kvql_server.frontends.redis.picking import Scan, at_random, random_count_of
 from kvql_server.frontends.redis.replies import OK, Couples, Refusal
 from kvql_server.frontends.redis.strings import INFINITY, decimal_sum, sum_of
 from kvql_server.frontends.redis.values import WRONG_TYPE, integer_of, is_object, key_of, position_of, value_of
-from kvql_server.model.facts import Kind, of_fields
 from kvql_server.model.redis_texts import bytes_of_field, field_of
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
+from kvql_server.model.write_metadata import Kind, of_fields
 from kvql_server.statements.keys import AT_ONCE_MAX
 
 T = TypeVar("T")

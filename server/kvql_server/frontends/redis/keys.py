@@ -9,7 +9,7 @@ from kvql_server.frontends.redis.client import namespace_of
 from kvql_server.frontends.redis.pairs import Pairs
 from kvql_server.frontends.redis.replies import OK, SYNTAX, Refusal, Status
 from kvql_server.frontends.redis.values import integer_of, key_of, type_of
-from kvql_server.model.statement_lines import ANY_KEYS, OWN_KEYS
+from kvql_server.model.commit_statement_format import ANY_KEYS, OWN_KEYS
 
 
 async def delete(pairs: Pairs, *keys: bytes) -> int:

@@ -21,10 +21,10 @@ from kvql_server.engines.sizes import value_bytes
 from kvql_server.frontends.redis import read_fields
 from kvql_server.frontends.redis.replies import Refusal
 from kvql_server.frontends.redis.values import WRONG_TYPE, key_of
-from kvql_server.model import rules
-from kvql_server.model.facts import KEPT
-from kvql_server.model.key_ranges import Reach, denied
-from kvql_server.model.statement_lines import ANY_KEYS, OWN_KEYS, read_line
+from kvql_server.model import validation
+from kvql_server.model.commit_statement_format import ANY_KEYS, OWN_KEYS, read_line
+from kvql_server.model.permitted_key_ranges import Reach, denied
+from kvql_server.model.write_metadata import KEPT
 from kvql_server.request.context import Call, value_limit
 from kvql_server.request.key_rule import padded
 from kvql_server.request.work import SHORT_BYTES
@@ -270,7 +270,7 @@ class Pairs:
 
     async def value_bytes_max(self) -> int:
         await self.readable()
-        return rules.USUAL_LIMIT.size if self._record is None else value_limit(self.call, self._record).size
+        return validation.USUAL_LIMIT.size if self._record is None else value_limit(self.call, self._record).size
 
     async def readable(self) -> bool:
         """Return whether the namespace exists, and the user may read it."""
@@ -323,7 +323,7 @@ class Pairs:
 
     async def collection_of(self, key: str, entry: Entry, *, writes: bool = False) -> Collection | None:
         """Return the collection whose head is a pair that was read, or None if it has a plain value."""
-        if not rules.is_head(entry.value):
+        if not validation.is_head(entry.value):
             return None
         return await self.open(kinds.CLASSES[Head.of(entry.value).kind], key.encode(), writes=writes)
 
@@ -337,9 +337,9 @@ class Pairs:
         facts: str = "",
     ) -> None:
         """Insert or replace pairs. They expire at ``expires_at`` (microseconds since 1970), or never if it is None.
-        ``kept`` names the declared fields that come from a stored row. ``model.facts`` describes ``facts``."""
+        ``kept`` names the declared fields that come from a stored row. ``model.write_metadata`` describes ``facts``."""
         if expires_at:
-            rules.check_ttl(max(1, (expires_at - self.now) // 1000))
+            validation.check_ttl(max(1, (expires_at - self.now) // 1000))
         keys, values = list(pairs), list(pairs.values())
         for at in range(0, len(keys), AT_ONCE_MAX):
             await self.call.work.turn()
@@ -386,7 +386,7 @@ class Pairs:
             await self.put({key: entry.value}, expires_at, self.columns, KEPT)
             return
         if expires_at is not None:
-            rules.check_ttl(max(1, (expires_at - self.now) // 1000))
+            validation.check_ttl(max(1, (expires_at - self.now) // 1000))
         await collection.expire_at(expires_at)
 
     async def rename(self, key: str, entry: Entry, new_key: str) -> None:

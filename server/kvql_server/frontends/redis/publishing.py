@@ -22,7 +22,7 @@ from kvql_server.frontends.redis.glob import LENGTH_MAX, matcher
 from kvql_server.frontends.redis.pairs import Message, Pairs
 from kvql_server.frontends.redis.replies import Refusal
 from kvql_server.frontends.shared.backend import Backend
-from kvql_server.model.key_ranges import denied
+from kvql_server.model.permitted_key_ranges import denied
 from kvql_server.request.context import Call
 from kvql_server.request.sessions import OpenSession
 from kvql_server.transaction import Transaction

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from kvql_server.model.digests import FIELD
+from kvql_server.model.read_digests import FIELD
 from kvql_server.sql.history import reads
 from kvql_server.transaction.read_digest import EXISTENCE, POPPED, VALUE, ReadDigest
 

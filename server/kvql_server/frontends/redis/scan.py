@@ -15,7 +15,7 @@ from kvql_server.frontends.redis.glob import TOGETHER, matcher, prefix_of
 from kvql_server.frontends.redis.pairs import Pairs
 from kvql_server.frontends.redis.replies import SYNTAX, Refusal
 from kvql_server.frontends.redis.values import integer_of, key_of, position_of, type_of
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.model.redis_texts import bytes_of_key
 
 _COUNT_MAX: Final = 10_000

@@ -10,7 +10,7 @@ from kvql_server.frontends.redis.pairs import Pairs
 from kvql_server.frontends.redis.picking import Scan, at_random, scan_reply
 from kvql_server.frontends.redis.replies import SYNTAX, Refusal, Unordered
 from kvql_server.frontends.redis.values import position_of
-from kvql_server.model.statement_lines import ANY_MEMBERS
+from kvql_server.model.commit_statement_format import ANY_MEMBERS
 
 
 async def scard(pairs: Pairs, key: bytes) -> int:

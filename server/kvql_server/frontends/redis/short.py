@@ -26,8 +26,8 @@ from kvql_server.frontends.redis.pairs import DEFAULT, C, Pairs, T
 from kvql_server.frontends.redis.replies import Refusal
 from kvql_server.frontends.redis.set_command_batching import SET_NAMES, Request, plain_set
 from kvql_server.frontends.redis.values import key_of
-from kvql_server.model import rules
-from kvql_server.model.facts import KEPT
+from kvql_server.model import validation
+from kvql_server.model.write_metadata import KEPT
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import padded
 from kvql_server.request.scheduler import TURN_S
@@ -331,26 +331,26 @@ class _ShortPairs(Pairs):
         if expires_at == DEFAULT:
             expires_at = self.call.expires_at(self._default_ms) if self._default_ms else None
         elif expires_at is not None:
-            rules.check_ttl((expires_at - self.now) // 1000)  # later commands must not see an expired pair
+            validation.check_ttl((expires_at - self.now) // 1000)  # later commands must not see an expired pair
         for key, value in pairs.items():
             old = short.read(self.storage, key)  # this also brings it into memory for the commit
-            if old is not None and self.admission.has_collections and rules.is_head(old.value):
+            if old is not None and self.admission.has_collections and validation.is_head(old.value):
                 raise Unusual  # its members must go too
             self._put(key, value, expires_at, facts)
 
     async def replace(
         self, key: str, old: Entry | None, value: Any, kept: frozenset[str] = frozenset(), facts: str = ""
     ) -> None:
-        if old is None or (type(old.value) is Json and rules.is_head(old.value)):
+        if old is None or (type(old.value) is Json and validation.is_head(old.value)):
             await self.put({key: value}, facts=facts)
         else:
             self._put(key, value, old.expires_at, facts)
 
     async def set_expiry(self, key: str, entry: Entry, expires_at: int | None) -> None:
-        if rules.is_head(entry.value) or expires_at is None:
+        if validation.is_head(entry.value) or expires_at is None:
             await super().set_expiry(key, entry, expires_at)
         else:
-            rules.check_ttl((expires_at - self.now) // 1000)
+            validation.check_ttl((expires_at - self.now) // 1000)
             self._put(key, entry.value, expires_at, KEPT)
 
     def _put(self, key: str, value: Any, expires_at: int | None, facts: str) -> None:
@@ -368,7 +368,7 @@ class _ShortPairs(Pairs):
             old = await self.get(key)
             if old is None:
                 continue
-            if rules.is_head(old.value) or (self._reach is not None and not self._reach.may_write(key)):
+            if validation.is_head(old.value) or (self._reach is not None and not self._reach.may_write(key)):
                 raise Unusual
             self.short.weigh(value_bytes(old.value))
             self.short.write(Delete(self.storage, key))

@@ -13,8 +13,8 @@ from kvql_server.frontends.redis.pairs import Pairs
 from kvql_server.frontends.redis.picking import Scan, at_random, random_count_of, scan_reply
 from kvql_server.frontends.redis.replies import NO_ARRAY, SYNTAX, Blocked, Couples, Refusal, Score, score_text
 from kvql_server.frontends.redis.values import key_of, position_of
-from kvql_server.model.facts import ADDED
-from kvql_server.model.statement_lines import OWN_MEMBERS
+from kvql_server.model.commit_statement_format import OWN_MEMBERS
+from kvql_server.model.write_metadata import ADDED
 
 _CONDITIONS: Final = frozenset({b"NX", b"XX", b"GT", b"LT"})
 _FLAGS: Final = _CONDITIONS | {b"CH", b"INCR"}

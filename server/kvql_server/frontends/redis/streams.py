@@ -13,7 +13,7 @@ from kvql_server.frontends.redis.arguments import checked_timeout, wrong_count
 from kvql_server.frontends.redis.pairs import Pairs
 from kvql_server.frontends.redis.replies import NO_ARRAY, OK, SYNTAX, Blocked, Named, Refusal
 from kvql_server.frontends.redis.values import integer_of
-from kvql_server.model.statement_lines import OWN_KEYS, OWN_MEMBERS
+from kvql_server.model.commit_statement_format import OWN_KEYS, OWN_MEMBERS
 
 _ZERO: Final[StreamId] = (0, 0)
 _PART_MAX: Final = LAST_ID[1]

@@ -13,8 +13,8 @@ from kvql_server.frontends.redis.pairs import DEFAULT, Pairs
 from kvql_server.frontends.redis.replies import OK, SYNTAX, Refusal
 from kvql_server.frontends.redis.times import UNITS, expires_at
 from kvql_server.frontends.redis.values import WRONG_TYPE, bytes_of, integer_of, is_object, key_of, value_of
-from kvql_server.model.facts import ADDED, COMPUTED, KEPT
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
+from kvql_server.model.write_metadata import ADDED, COMPUTED, KEPT
 from kvql_server.request.work import SHORT_BYTES
 from kvql_server.statements.keys import AT_ONCE_MAX
 

@@ -12,7 +12,7 @@ from kvql_server.frontends.redis.replies import Refusal
 from kvql_server.model.redis_texts import bytes_of as bytes_of
 from kvql_server.model.redis_texts import text_of_key
 from kvql_server.model.redis_texts import value_of as value_of
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 
 NOT_INTEGER: Final = "ERR value is not an integer or out of range"
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"

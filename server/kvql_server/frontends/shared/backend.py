@@ -25,7 +25,7 @@ from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.store_lock import Lock
 from kvql_server.executor import Executor, Lane, engine_error, read_lag
 from kvql_server.frontends.shared import audited
-from kvql_server.model import rules
+from kvql_server.model import validation
 from kvql_server.request.errors import memory_error
 from kvql_server.request.scheduler import Scheduler
 from kvql_server.request.sessions import OpenSession
@@ -65,7 +65,7 @@ class Backend:
     async def check_password(self, user: str, password: str, peer: str) -> User:
         """Return the record of a user who wants to log in. Raises error 28P01 if the user or the password is wrong,
         or if the user has NOLOGIN, and 53400 after too many failed logins."""
-        if not rules.is_user_name(user):  # an invalid user name must not get into the log
+        if not validation.is_user_name(user):  # an invalid user name must not get into the log
             raise wrong_login()
         record: User | None = None
 

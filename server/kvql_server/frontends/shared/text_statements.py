@@ -30,7 +30,7 @@ from kvql_server.catalog.auth import Principal
 from kvql_server.executor import Executor, Lane, Pages, Steps, Work
 from kvql_server.executor.prepared import fast_requests
 from kvql_server.executor.transactions import groups
-from kvql_server.model import rules
+from kvql_server.model import validation
 from kvql_server.request import idempotency
 
 INLINE_MAX: Final = 1024
@@ -135,7 +135,7 @@ def _give_keys(request: pb.Request, statements: list[TextStatement], *, alone: b
         first.request.repeat_key, first.request.repeat_sequence = request.repeat_key, request.repeat_sequence
     if not key:
         return
-    rules.check_idempotency_key(key)
+    validation.check_idempotency_key(key)
     for number, one in enumerate(statements):
         command = one.request.WhichOneof("command")
         assert command is not None

@@ -15,7 +15,7 @@ from kvql import errors
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put, Write
 from kvql_server.engines.peers import PeerEngine
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request import lock_modes as modes
 from kvql_server.request.locks import Locker, LockTable, Wait
 from kvql_server.request.shared_locks.mirror import Mirror, RemoteLocker

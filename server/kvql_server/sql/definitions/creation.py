@@ -23,7 +23,7 @@ from kvql_server.catalog.records import (
     Namespace,
     Sequence,
 )
-from kvql_server.model.rules import is_namespace_name
+from kvql_server.model.validation import is_namespace_name
 from kvql_server.sql.definitions.printing import Printer, with_tuning
 
 _SERIALS: Final = {"int2": "smallserial", "int4": "serial", "int8": "bigserial"}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kvql.support.records import NamedTuple
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 
 
 class Path(NamedTuple):

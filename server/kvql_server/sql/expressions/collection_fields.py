@@ -12,7 +12,7 @@ from kvql import errors
 from kvql.protocol.commands import properties_of
 from kvql.result import WarningNotice
 from kvql_server.collections.heads import HASH, Head
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 from kvql_server.sql.expressions.fields import json_in
 
 if TYPE_CHECKING:

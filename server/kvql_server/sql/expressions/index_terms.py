@@ -28,7 +28,7 @@ from kvql.values.texts import shorten
 from kvql_server.catalog.records import BY_MEMBERS, Field, Index, formula_in
 from kvql_server.engines.index_entries import END, NULL, PART, Definition
 from kvql_server.engines.row_layouts import Conversion, Step
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.sql.expressions import member_terms
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.decoding import decoded

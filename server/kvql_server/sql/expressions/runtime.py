@@ -11,8 +11,8 @@ from typing import Any, Final
 from kvql.values import Json, encoded_size, from_micros, interval_of, type_of
 from kvql_server.engines.base import PartialEntry, Removed
 from kvql_server.engines.row_layouts import shown_revision
-from kvql_server.model import rules
-from kvql_server.model.rules import is_head
+from kvql_server.model import validation
+from kvql_server.model.validation import is_head
 from kvql_server.sql.expressions import fields
 from kvql_server.sql.expressions.library import glue, operators, readings
 from kvql_server.sql.expressions.library.like import Like
@@ -61,7 +61,7 @@ def ttl_of(now: int) -> Callable[[int | None], timedelta | None]:
 def compiled_like(pattern: str, escape: str, insensitive: bool) -> Like:
     """Compile a LIKE pattern, or take it from a cache. Raise error 22023 if it is too long or ends with its escape
     character."""
-    rules.check_pattern(pattern)
+    validation.check_pattern(pattern)
     return Like(pattern, escape, insensitive=insensitive)
 
 

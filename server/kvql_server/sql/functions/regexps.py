@@ -12,7 +12,7 @@ from kvql import errors
 from kvql.values import Json, Type
 from kvql.values.sql_types import SQL_TYPES
 from kvql.values.texts import shorten
-from kvql_server.model.rules import check_pattern
+from kvql_server.model.validation import check_pattern
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library.arrays import array_of_values
 from kvql_server.sql.expressions.library.functions import Help, define

@@ -30,7 +30,7 @@ from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Entry, Order, Page, Removed, Snapshot
 from kvql_server.engines.row_layouts import Conversion
 from kvql_server.engines.sizes import pair_bytes
-from kvql_server.model.key_ranges import Reach
+from kvql_server.model.permitted_key_ranges import Reach
 from kvql_server.request import time_slices
 from kvql_server.request.context import SUBQUERIES_MAX, Call
 from kvql_server.request.work import Work

@@ -1,4 +1,4 @@
-"""Add the read digest of a transaction to its commit, and let PURGE erase it (``model.digests``).
+"""Add the read digest of a transaction to its commit, and let PURGE erase it (``model.read_digests``).
 
 For each table that was read, the commit gets one of two records:
 
@@ -19,7 +19,7 @@ from typing import Final
 from kvql.language.full_names import is_temporary
 from kvql_server.engines import admin_interface
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put, reads_storage
-from kvql_server.model import digests, statement_lines
+from kvql_server.model import commit_statement_format, read_digests
 from kvql_server.request.context import Call
 from kvql_server.sql.history import retention
 from kvql_server.transaction import Transaction
@@ -29,7 +29,7 @@ FORMAT: Final = 15
 """The first format of a folder with digests. An older release would not erase them."""
 _PURGED_KEYS_MAX: Final = 500
 """If one PURGE erases more keys of a table, all digests of that table fall back to the whole table."""
-_SERVER_KEY: Final = digests.KEY + os.urandom(1).hex()
+_SERVER_KEY: Final = read_digests.KEY + os.urandom(1).hex()
 """Servers that share a store write different keys, so that their commits don't compete for one pair."""
 
 
@@ -47,16 +47,16 @@ def attach(transaction: Transaction, call: Call) -> None:
         if not digest.has_personal_fields and _has_read_only_written(transaction, storage, groups):
             writes.record(_line_of_written(storage, " ".join(groups)))
             continue
-        text = digests.joined([_part(fields, places) for fields, places in groups.items() if _is_used(places)])
+        text = read_digests.joined([_part(fields, places) for fields, places in groups.items() if _is_used(places)])
         if not text:
             continue
-        writes.record(statement_lines.read_line(storage, statement_lines.HAS_DIGEST))
+        writes.record(commit_statement_format.read_line(storage, commit_statement_format.HAS_DIGEST))
         sharing = admin_interface.sharing(call.engine)
         if sharing is None or sharing.folder_format >= FORMAT:
-            key = digests.KEY if transaction.abilities.is_only_server else _SERVER_KEY
+            key = read_digests.KEY if transaction.abilities.is_only_server else _SERVER_KEY
             writes.digests += (Put(reads_storage(storage), key, None, None, text),)
     if writes.statements is without_reads:  # an undo must be able to tell "read nothing" from "not recorded"
-        writes.statements = statement_lines.added(without_reads, statement_lines.TRANSACTION_LINE)
+        writes.statements = commit_statement_format.added(without_reads, commit_statement_format.TRANSACTION_LINE)
 
 
 def _has_history(call: Call, storage: str) -> bool:
@@ -79,8 +79,8 @@ def _has_read_only_written(transaction: Transaction, storage: str, groups: dict[
 
 @lru_cache(maxsize=256)
 def _line_of_written(storage: str, fields: str) -> str:
-    words = [statement_lines.RETURNS_OWN + word[1:] for word in sorted({*fields.split(), "<x"})]
-    return statement_lines.read_line(storage, " ".join(words))
+    words = [commit_statement_format.RETURNS_OWN + word[1:] for word in sorted({*fields.split(), "<x"})]
+    return commit_statement_format.read_line(storage, " ".join(words))
 
 
 def _is_used(places: Places) -> bool:
@@ -88,11 +88,11 @@ def _is_used(places: Places) -> bool:
 
 
 def _part(fields: str, places: Places) -> str:
-    tokens = list(map(digests.key_token, places.keys))
+    tokens = list(map(read_digests.key_token, places.keys))
     if places.is_whole:
-        tokens.append(digests.WHOLE_TABLE)
+        tokens.append(read_digests.WHOLE_TABLE)
     else:
-        tokens += map(digests.prefix_token, places.prefixes)
+        tokens += map(read_digests.prefix_token, places.prefixes)
     tokens.sort()
     return " ".join([fields, *tokens] if fields else tokens)
 
@@ -119,11 +119,13 @@ async def erase(transaction: Transaction, storage: str, keys: Collection[str]) -
 
     reads = reads_storage(storage)
     # The mark also covers the digests that are committed while the PURGE runs. So only their absence is guarded.
-    [found] = await transaction.reading.look_up(reads, [digests.KEY])
+    [found] = await transaction.reading.look_up(reads, [read_digests.KEY])
     if found is None:
-        await transaction.get(reads, digests.KEY)
+        await transaction.get(reads, read_digests.KEY)
         return
-    tokens = {digests.WHOLE_TABLE}
+    tokens = {read_digests.WHOLE_TABLE}
     if len(keys) <= _PURGED_KEYS_MAX:
-        tokens = {token for key in keys for token in digests.tokens_of(key)}
-    transaction.delete(SYSTEM_NAMESPACE, Erasure(reads, digests.KEY if keys else "", tokens=frozenset(tokens)).mark)
+        tokens = {token for key in keys for token in read_digests.tokens_of(key)}
+    transaction.delete(
+        SYSTEM_NAMESPACE, Erasure(reads, read_digests.KEY if keys else "", tokens=frozenset(tokens)).mark
+    )

@@ -1,4 +1,4 @@
-"""Find the facts of a write (``model.facts``) in the trees of its assignments.
+"""Find the facts of a write (``model.write_metadata``) in the trees of its assignments.
 
 Most facts are the same for all rows: ``n = 1 + n`` adds. A few depend on values, such as the names in a patch, or
 whether a cast or the bound of ``greatest`` had an effect. For each of these, the write computes a *probe* beside the
@@ -21,7 +21,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
-from kvql_server.model.facts import ROUNDED, Facts, Kind, Path
+from kvql_server.model.write_metadata import ROUNDED, Facts, Kind, Path
 from kvql_server.sql.expressions import binder
 from kvql_server.sql.expressions.cast_rules import Cast, is_tie, scale_of
 from kvql_server.sql.expressions.constants import Constants

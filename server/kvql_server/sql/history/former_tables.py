@@ -21,7 +21,7 @@ from kvql.language.full_names import is_temporary
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, Namespace, decode_entry
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.history import as_of

@@ -15,9 +15,18 @@ from typing import Final, NamedTuple
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Field, Index, formula_in
-from kvql_server.model import statement_lines
-from kvql_server.model.facts import Path
-from kvql_server.model.statement_lines import AS_OF, BY_KEY, FILTERS, NOTHING, READS_OWN, SEARCHES, SELECTS, UNKNOWN
+from kvql_server.model import commit_statement_format
+from kvql_server.model.commit_statement_format import (
+    AS_OF,
+    BY_KEY,
+    FILTERS,
+    NOTHING,
+    READS_OWN,
+    SEARCHES,
+    SELECTS,
+    UNKNOWN,
+)
+from kvql_server.model.write_metadata import Path
 from kvql_server.sql.expressions.decoding import decoded, nodes_with
 from kvql_server.sql.expressions.scope import Scope
 from kvql_server.sql.expressions.trees import Node
@@ -126,7 +135,7 @@ def line_of(table: str, own: Collection[Path], searched: Collection[Path] = (), 
     facts = [NOTHING, *words(READS_OWN, {*own} - {*searched}), *words(SEARCHES, searched)]
     if how:
         facts.append(how)
-    return statement_lines.line_of([table], "", " ".join(facts))
+    return commit_statement_format.line_of([table], "", " ".join(facts))
 
 
 def words(sign: str, paths: Collection[Path]) -> list[str]:
@@ -138,11 +147,11 @@ def words(sign: str, paths: Collection[Path]) -> list[str]:
 @lru_cache(maxsize=512)
 def of_commit(lines: str) -> tuple[Read, ...] | None:
     """Return the reads of a commit, once for each table. Return None if they are not known."""
-    entries = statement_lines.entries(lines)
+    entries = commit_statement_format.entries(lines)
     if not entries or any(line.facts in ("", UNKNOWN) for line in entries):
         return None
     signs = "".join([line.facts.partition(" ")[0] for line in entries])
-    may_insert = statement_lines.INSERTS in signs or statement_lines.OVERWRITES in signs
+    may_insert = commit_statement_format.INSERTS in signs or commit_statement_format.OVERWRITES in signs
     found: dict[str, Read] = {}
     for line in entries:
         own = paths_in(line.facts, READS_OWN)
@@ -178,9 +187,9 @@ def _with_search(read: Read, paths: list[Path], facts: str, *, may_insert: bool)
 def of_client(lines: str) -> tuple[ClientRead, ...]:
     """Return the reads whose results a transaction has returned to its client."""
     found = []
-    for line in statement_lines.entries(lines):
-        written = frozenset(paths_in(line.facts, statement_lines.RETURNS_OWN))
-        has_digest = statement_lines.HAS_DIGEST in line.facts.split(" ")
+    for line in commit_statement_format.entries(lines):
+        written = frozenset(paths_in(line.facts, commit_statement_format.RETURNS_OWN))
+        has_digest = commit_statement_format.HAS_DIGEST in line.facts.split(" ")
         if written or has_digest:
             found.append(ClientRead(line.names[0], written, has_digest))
     return tuple(found)

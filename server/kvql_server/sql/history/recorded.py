@@ -1,7 +1,8 @@
 """Describe the statements of a commit, for undo and PURGE alike.
 
 The facts of a row (``row_facts``) come first. This module answers what they cannot: whether a DELETE and an INSERT may
-have moved a row, and questions about a statement as a whole. The facts of its line (``model.statement_lines``) show it.
+have moved a row, and questions about a statement as a whole. The facts of its line (``model.commit_statement_format``)
+show it.
 
 Only a line of an older release is judged by its text, which has no values and may be cut. Statements that write rows
 are parsed as far as they go. For all others, such as definitions and Redis commands, the verb says enough.
@@ -23,9 +24,9 @@ from kvql.language.names import exact
 from kvql.node import Node as SyntaxNode
 from kvql.parser import parse
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.model import facts, statement_lines
-from kvql_server.model.facts import Facts, Kind, Path
-from kvql_server.model.statement_lines import CUT
+from kvql_server.model import commit_statement_format, write_metadata
+from kvql_server.model.commit_statement_format import CUT
+from kvql_server.model.write_metadata import Facts, Kind, Path
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.trees import Node, walk
 from kvql_server.sql.history import texts
@@ -33,8 +34,8 @@ from kvql_server.sql.history.effects import Effects, Write, lossy_casts
 from kvql_server.sql.history.reads import paths_in
 
 _Change: TypeAlias = ast.Assignment | ast.Removal
-_SET: Final = facts.parsed(facts.SET)
-_COMPUTED: Final = facts.parsed(facts.COMPUTED)
+_SET: Final = write_metadata.parsed(write_metadata.SET)
+_COMPUTED: Final = write_metadata.parsed(write_metadata.COMPUTED)
 _ATTEMPTS: Final = 40
 _TOKEN: Final = re.compile(r'\s*(?:"(?:[^"]|"")*"|\w+|::|\S)')
 """A token, with the spaces before it."""
@@ -131,38 +132,40 @@ _COMMANDS: Final = {
 @lru_cache(maxsize=512)
 def statements_of(lines: str) -> tuple[Recorded, ...]:
     """Return the writes among the statements of a commit. Those of WITH and the clauses of MERGE count singly."""
-    entries = statement_lines.entries(lines)
+    entries = commit_statement_format.entries(lines)
     found = [(line, _of_facts(line) if line.facts else _of_text(line.text)) for line in entries]
     return tuple([write._replace(names=line.names) for line, writes in found for write in writes])
 
 
-def _of_facts(line: statement_lines.Line) -> list[Recorded]:
+def _of_facts(line: commit_statement_format.Line) -> list[Recorded]:
     signs = line.facts.partition(" ")[0]
-    if signs == statement_lines.NOTHING:
+    if signs == commit_statement_format.NOTHING:
         return []
-    if signs == statement_lines.UNKNOWN:
+    if signs == commit_statement_format.UNKNOWN:
         return [_COMMANDS[CUT]]
-    scaled = tuple(map("".join, paths_in(line.facts, statement_lines.SCALES)))
-    assigned = tuple(map("".join, paths_in(line.facts, statement_lines.ASSIGNS)))
-    undone = [range(int(first), int(last) + 1) for first, last in paths_in(line.facts, statement_lines.UNDOES)]
+    scaled = tuple(map("".join, paths_in(line.facts, commit_statement_format.SCALES)))
+    assigned = tuple(map("".join, paths_in(line.facts, commit_statement_format.ASSIGNS)))
+    undone = [range(int(first), int(last) + 1) for first, last in paths_in(line.facts, commit_statement_format.UNDOES)]
     write = Recorded(
         table=line.names[0] if len(line.names) == 1 and not undone else "",
-        inserts=statement_lines.INSERTS in signs,
-        deletes=statement_lines.DELETES in signs,
-        updates=statement_lines.UPDATES in signs,
-        moves=statement_lines.MOVES in signs,
-        sources=frozenset(line.names if statement_lines.COPIES in signs else ()),
-        restores=statement_lines.RESTORES in signs,
-        overwrites=statement_lines.FORCES in signs,
+        inserts=commit_statement_format.INSERTS in signs,
+        deletes=commit_statement_format.DELETES in signs,
+        updates=commit_statement_format.UPDATES in signs,
+        moves=commit_statement_format.MOVES in signs,
+        sources=frozenset(line.names if commit_statement_format.COPIES in signs else ()),
+        restores=commit_statement_format.RESTORES in signs,
+        overwrites=commit_statement_format.FORCES in signs,
         undone=next(iter(undone), None),
-        is_whole=statement_lines.WHOLE in signs,
+        is_whole=commit_statement_format.WHOLE in signs,
         assigned=assigned + scaled,
         scaled=scaled,
-        pops=statement_lines.POPS in signs,
-        drains=statement_lines.POPS in signs or statement_lines.DRAINS in signs,
-        needs_value=statement_lines.NEEDS_VALUE in signs,
+        pops=commit_statement_format.POPS in signs,
+        drains=commit_statement_format.POPS in signs or commit_statement_format.DRAINS in signs,
+        needs_value=commit_statement_format.NEEDS_VALUE in signs,
         # such a commit has facts for each row that it did not simply set
-        on_old=_SET if statement_lines.UPDATES in signs or statement_lines.OVERWRITES in signs else None,
+        on_old=_SET
+        if commit_statement_format.UPDATES in signs or commit_statement_format.OVERWRITES in signs
+        else None,
     )
     return [write]
 
@@ -177,8 +180,8 @@ def writes_to(lines: str, names: Collection[str]) -> list[Recorded]:
 
 def unchecked_casts(lines: str, names: Collection[str]) -> list[tuple[Path, str]]:
     """Return the casts in the writes to a table, if a release before 0.9 has left them out of the rows' facts."""
-    entries = statement_lines.entries(lines)
-    if any(statement_lines.CHECKS_CASTS in line.facts.partition(" ")[0] for line in entries):
+    entries = commit_statement_format.entries(lines)
+    if any(commit_statement_format.CHECKS_CASTS in line.facts.partition(" ")[0] for line in entries):
         return []
     # parsing is slow, and few statements have a cast
     suspects = [line for line in entries if "::" in line.text or "CAST" in line.text]
@@ -191,8 +194,8 @@ def unchecked_casts(lines: str, names: Collection[str]) -> list[tuple[Path, str]
 
 def _of_text(text: str) -> list[Recorded]:
     signs = texts.FACTS.get(text, "")
-    pops = statement_lines.POPS in signs
-    drains = pops or statement_lines.DRAINS in signs
+    pops = commit_statement_format.POPS in signs
+    drains = pops or commit_statement_format.DRAINS in signs
     return [one._replace(pops=pops, drains=drains or one.drains) for one in _writes_in(text)]
 
 
@@ -208,7 +211,7 @@ def _writes_in(text: str) -> list[Recorded]:
     found = [] if tree is None else [write for node in tree.walk() for write in _of_node(node)]
     if tree is None or not found:
         return [by_verb]
-    if is_complete and len(text) < statement_lines.TEXT_MAX:
+    if is_complete and len(text) < commit_statement_format.TEXT_MAX:
         return found
     # the rest may have further clauses, unless the cut lies in the last one
     is_known = isinstance(tree, ast.RestoreRevision) or getattr(tree, "where", None) is not None

@@ -36,7 +36,7 @@ from kvql_server.engines import base
 from kvql_server.engines.admin_interface import ManagedEngine, archiving, scrubbing
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Put, Write, members_storage
 from kvql_server.engines.index_entries import Definition
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.system.logs import logger
 from kvql_server.transaction import Transaction

@@ -1,4 +1,4 @@
-"""Read what the commits in the history of a table have done to its rows (``model.facts``).
+"""Read what the commits in the history of a table have done to its rows (``model.write_metadata``).
 
 A put without facts has set its whole value, unless a release before 0.6.0 has made it. So such a change is judged by
 the statements of its commit (``recorded``) and by its values. If the statements disagree, a part counts as computed.
@@ -12,8 +12,8 @@ from typing import Any, Final, NamedTuple
 
 from kvql.values import Json
 from kvql_server.engines.base import Entry, RowFacts, Snapshot
-from kvql_server.model import facts
-from kvql_server.model.facts import Facts, Kind, Path
+from kvql_server.model import write_metadata
+from kvql_server.model.write_metadata import Facts, Kind, Path
 from kvql_server.request.work import Work
 from kvql_server.sql.history.recorded import Recorded, unchecked_casts, writes_to
 
@@ -22,7 +22,7 @@ _LOOK_UPS_MAX: Final = 8
 _WINDOW: Final = 1024
 """The number of revisions whose statements are read together."""
 _ITEM_BYTES: Final = 100
-_SET: Final = facts.parsed(facts.SET)
+_SET: Final = write_metadata.parsed(write_metadata.SET)
 
 
 class Move(NamedTuple):
@@ -38,7 +38,7 @@ async def moves(snapshot: Snapshot, storage: str, after: int, until: int, work: 
     async for page in snapshot.facts(storage, after, until):
         await work.turn()
         for one in page:
-            if old_key := facts.earlier_key(one.text):
+            if old_key := write_metadata.earlier_key(one.text):
                 yield Move(one.revision, old_key, one.key)
 
 
@@ -81,7 +81,7 @@ class FactReader:
         if key != self._key:
             await self._read(key)
         if text := self._texts.get(revision):
-            found = facts.parsed(text)
+            found = write_metadata.parsed(text)
             return (
                 self._with_casts(found, await self.statements(revision))
                 if Kind.ADDED in found.parts.values()
@@ -98,7 +98,7 @@ class FactReader:
         """Return the later changes of a key that have facts, each with its revision. This reads no values."""
         if key != self._key:
             await self._read(key)
-        return [(revision, facts.parsed(text)) for revision, text in self._texts.items() if revision > after]
+        return [(revision, write_metadata.parsed(text)) for revision, text in self._texts.items() if revision > after]
 
     async def moves(self, after: int, until: int) -> list[Move]:
         """Return the recorded changes of keys between two revisions, the oldest first."""

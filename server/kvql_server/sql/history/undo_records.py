@@ -2,7 +2,7 @@
 
 The record is one of the commit's statement lines, so it expires with the commit. It holds revisions and the names of
 storages, but no keys or fields, because PURGE doesn't rewrite these lines. Details about a single row belong to that
-row's facts (``model.facts.remainders``). ``statements.timeline.undone`` combines the two.
+row's facts (``model.write_metadata.remainders``). ``statements.timeline.undone`` combines the two.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from functools import lru_cache
 from itertools import accumulate, chain, pairwise
 from typing import Final
 
-from kvql_server.model import statement_lines
-from kvql_server.model.statement_lines import CLAUSES, NOTHING, REOPENED, RESTORED_TO, REVERTED
+from kvql_server.model import commit_statement_format
+from kvql_server.model.commit_statement_format import CLAUSES, NOTHING, REOPENED, RESTORED_TO, REVERTED
 from kvql_server.sql.history.reads import paths_in, word
 
 _SKIPPED: Final = "s"
@@ -45,15 +45,15 @@ class UndoRecord:
         words += [CLAUSES + one for one in sorted(self.clauses)]
         if self.reopened:
             words.append(REOPENED + _encode(self.reopened))
-        return statement_lines.line_of((), "", " ".join(words))
+        return commit_statement_format.line_of((), "", " ".join(words))
 
 
 def of_commit(lines: str) -> UndoRecord | None:
     """Return the combined record of a commit's undos. Return None if it has none, or was made before release 0.9."""
-    if statement_lines.UNDO_RECORD not in lines:
+    if commit_statement_format.UNDO_RECORD not in lines:
         return None
     record = UndoRecord(set(), {}, {})
-    for line in statement_lines.entries(lines):
+    for line in commit_statement_format.entries(lines):
         for *labels, text in paths_in(line.facts, REVERTED):
             revisions = _decode(text)
             if labels:
@@ -86,12 +86,12 @@ def _small_record(lines: str) -> UndoRecord | None:
 
 def restore_line(storage: str, revision: int) -> str:
     """Return the line for a ``RESTORE … AS OF``, which gives pairs the state that they had at a revision."""
-    return statement_lines.read_line(storage, f"{RESTORED_TO}{revision}")
+    return commit_statement_format.read_line(storage, f"{RESTORED_TO}{revision}")
 
 
 def restored_revisions(lines: str, storage: str) -> list[int]:
     """Return the revisions to which a commit has restored pairs of a storage, in the order of its statements."""
-    own = [line for line in statement_lines.entries(lines) if line.names == [storage]]
+    own = [line for line in commit_statement_format.entries(lines) if line.names == [storage]]
     return [int(revision) for line in own for (revision,) in paths_in(line.facts, RESTORED_TO)]
 
 

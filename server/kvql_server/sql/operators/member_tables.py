@@ -17,7 +17,7 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.collections import layout, rows
 from kvql_server.collections.heads import LIST, Head
 from kvql_server.engines.base import Entry, Order, Page, members_storage
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.history import as_of
 from kvql_server.sql.operators.base import Batches, Operator

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 from kvql.language.names import KEY, MEMBER, SCORE
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.model import statement_lines as lines
-from kvql_server.model.facts import Path
+from kvql_server.model import commit_statement_format
+from kvql_server.model.write_metadata import Path
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.trees import VOLATILE, Node, terms_of, walk
@@ -57,8 +57,8 @@ def lines_of(planner: Planner) -> str:
 def _kind_of_search(planner: Planner, source: Pairs) -> str:
     """Return the word that says how a query reads a table, or "" if it uses all of its current rows."""
     if isinstance(source.table.reader, as_of.AsOf):
-        return f"{lines.AS_OF}{source.table.reader.revision}"
-    return lines.SELECTS if selects_rows(planner, source) else ""
+        return f"{commit_statement_format.AS_OF}{source.table.reader.revision}"
+    return commit_statement_format.SELECTS if selects_rows(planner, source) else ""
 
 
 def path_in(source: Pairs, node: Node) -> Path | None:
@@ -96,9 +96,9 @@ def _of_target(planner: Planner, write: BoundWrite, target: Pairs) -> str:
         own.add(())  # the whole row goes to another key
     if KEY not in fixed and not (key and key <= fixed):
         filters = not (isinstance(write.command, pb.MergeCommand) or write.command.sources or target.table.of_members)
-        how = lines.FILTERS if filters else ""
+        how = commit_statement_format.FILTERS if filters else ""
         if any(_is_key(name, target) for name in choosing_names):
-            how = f"{how} {lines.BY_KEY}".lstrip()
+            how = f"{how} {commit_statement_format.BY_KEY}".lstrip()
         return reads.line_of(storage_of(target), own, chosen_by | {existence_of(target)}, how=how)
     # with one key, the statement has either written the pair that it has read, or nothing
     if target.table.of_members and MEMBER not in fixed:
@@ -145,17 +145,26 @@ def _of_assignments(write: BoundWrite, target: Pairs) -> str:
     if not write.assignments:
         return ""
     command = write.command
-    signs = lines.INSERTS + lines.OVERWRITES if isinstance(command, pb.InsertCommand) else lines.UPDATES
+    signs = (
+        commit_statement_format.INSERTS + commit_statement_format.OVERWRITES
+        if isinstance(command, pb.InsertCommand)
+        else commit_statement_format.UPDATES
+    )
     if isinstance(command, pb.UpdateRowsCommand) and not command.sources and all(map(_takes_all, write.conditions)):
-        signs += lines.WHOLE
+        signs += commit_statement_format.WHOLE
     if any(one.value and needs_value(one.value, partial(path_in, target)) for one in write.assignments):
-        signs += lines.NEEDS_VALUE
+        signs += commit_statement_format.NEEDS_VALUE
     if any(node.is_cast for one in write.assignments for node in walk(one.nodes, bool)):
-        signs += lines.CHECKS_CASTS
+        signs += commit_statement_format.CHECKS_CASTS
     words = [signs]
     for one in write.assignments:
-        words.append(reads.word(lines.SCALES if _scales(one, target) else lines.ASSIGNS, (one.target.root,)))
-    return lines.line_of([target.table.namespace], "", " ".join(dict.fromkeys(words)))
+        words.append(
+            reads.word(
+                commit_statement_format.SCALES if _scales(one, target) else commit_statement_format.ASSIGNS,
+                (one.target.root,),
+            )
+        )
+    return commit_statement_format.line_of([target.table.namespace], "", " ".join(dict.fromkeys(words)))
 
 
 def _takes_all(condition: Node) -> bool:

@@ -20,7 +20,7 @@ from kvql_server.catalog.records import Field, Namespace
 from kvql_server.catalog.view_names import Sight
 from kvql_server.engines.base import members_storage
 from kvql_server.engines.errors import Unusual
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 from kvql_server.request.context import SOURCES_MAX, SUBQUERIES_MAX, Call
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import count_steps, expressions_of, steps_of

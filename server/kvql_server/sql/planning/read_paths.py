@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, cast
 
 from kvql.language.names import KEY, MEMBER, SCORE
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.model.digests import FIELD
-from kvql_server.model.facts import Path
+from kvql_server.model.read_digests import FIELD
+from kvql_server.model.write_metadata import Path
 from kvql_server.sql.expressions.trees import Node, walk
 from kvql_server.sql.history import reads
 from kvql_server.sql.planning.names import Pairs

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Protocol
 
 from kvql_server.engines.base import Entry, Order, Page, Snapshot
-from kvql_server.model.key_ranges import Range, Reach
+from kvql_server.model.permitted_key_ranges import Range, Reach
 from kvql_server.sql.expressions.access_path import Path
 
 

@@ -10,7 +10,7 @@ from itertools import repeat
 from typing import Any, Final
 
 from kvql.values import KEY_BYTES_MAX, Json
-from kvql_server.model import rules
+from kvql_server.model import validation
 from kvql_server.sql.expressions.index_terms import part
 
 _PADDED_END: Final = 10**12
@@ -60,6 +60,10 @@ def _part(piece: Any) -> str:
 
 def _escaped(found: re.Match[str]) -> str:
     character = found[0]
-    if not character.isascii() and not "\ud800" <= character <= "\udfff" and rules.keys_are_valid((character,), True):
+    if (
+        not character.isascii()
+        and not "\ud800" <= character <= "\udfff"
+        and validation.keys_are_valid((character,), True)
+    ):
         return character
     return "".join([f"%{byte:02X}" for byte in character.encode(errors="surrogatepass")])

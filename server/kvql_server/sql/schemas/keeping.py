@@ -15,7 +15,7 @@ from weakref import WeakKeyDictionary
 from kvql.support.recent import Recent
 from kvql_server.catalog.records import NAMESPACE, ROLE, SCHEMA, SEQUENCES, TYPE, USER, Catalog
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.sql.schemas.objects import Schema
 from kvql_server.sql.session_settings import is_of_dump

@@ -12,7 +12,7 @@ from kvql.language.full_names import DATABASE, PG_CATALOG
 from kvql.language.functions import Kind, Volatility
 from kvql.values import zones
 from kvql_server.catalog.auth import LOCAL_USER
-from kvql_server.model.rules import USER_NAME_LENGTH_MAX
+from kvql_server.model.validation import USER_NAME_LENGTH_MAX
 from kvql_server.request.context import SOURCES_MAX
 from kvql_server.sql.schemas.built_in import signatures
 from kvql_server.sql.schemas.objects import FIRST_USER, SCHEMAS, Rows, Schema, rows_of

@@ -46,8 +46,8 @@ from kvql_server.engines import admin_interface, base
 from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict
 from kvql_server.engines.definitions import ERASED_KEY
-from kvql_server.model import rules, statement_lines
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model import commit_statement_format, validation
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.sql.history import retention
 from kvql_server.statements.admin import purged_results
@@ -93,7 +93,9 @@ async def drop(transaction: Transaction, call: Call) -> Result:
 def list_storages(transaction: Transaction, storages: list[str]) -> None:
     """Record in the commit that it drops these storages."""
     if storages:
-        transaction.writes.statements = statement_lines.with_storages(transaction.writes.statements, tuple(storages))
+        transaction.writes.statements = commit_statement_format.with_storages(
+            transaction.writes.statements, tuple(storages)
+        )
 
 
 async def put_away(
@@ -165,7 +167,7 @@ async def restore(transaction: Transaction, call: Call) -> Result:
     dropped last."""
     command = call.request.restore_namespace
     name, new = command.namespace, command.name or command.namespace
-    rules.check_known(name)
+    validation.check_known(name)
     transaction.guard(SYSTEM_NAMESPACE, f"{DROPPED}{name}/", prefix_end(f"{DROPPED}{name}/"))
     found = await anext(call.access.dropped(transaction, call.principal, name), None)
     if found is None:
@@ -176,7 +178,7 @@ async def restore(transaction: Transaction, call: Call) -> Result:
             part=pb.PART_NAMESPACE,
         )
     try:
-        (rules.check_known if found[1].namespace.fields or not name.isalnum() else rules.check_namespace)(new)
+        (validation.check_known if found[1].namespace.fields or not name.isalnum() else validation.check_namespace)(new)
         await _check_free(transaction, call, name, new)
     except Error as e:
         if command.name:

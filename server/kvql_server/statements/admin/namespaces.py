@@ -27,7 +27,7 @@ from kvql_server.catalog.records import (
     encode,
 )
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.model import common_errors, content_types, rules
+from kvql_server.model import common_errors, content_types, validation
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import KEYS, TEXT, change_rule
 from kvql_server.sql.history import retention
@@ -187,7 +187,7 @@ async def use(transaction: Transaction, call: Call) -> Result:
         found = await call.access.find(transaction, call.principal, name)
         near = None if found else await call.access.near(transaction, call.principal, name)
     if found is None:
-        rules.check_namespace(name)
+        validation.check_namespace(name)
         hint = f"did you mean {near}? if not, {CREATES}" if near else CREATES
         notices = [Notice(f"namespace {name} does not exist yet", hint)]
     call.lane.namespace = name

@@ -17,7 +17,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import parse_interval, quote, to_interval_micros
 from kvql.values.sizes import parse_size
 from kvql_server.catalog.records import MAX_READ_LAG, Namespace
-from kvql_server.model import content_types, rules
+from kvql_server.model import content_types, validation
 from kvql_server.request.errors import about
 
 Reader = Callable[[Any], Any]
@@ -108,7 +108,7 @@ def duration_ms(name: str, least_ms: int, most_ms: int | None = None) -> Reader:
         ms = to_interval_micros(value) // 1000
         if most_ms is not None and value > timedelta(milliseconds=most_ms):
             raise errors.error(errors.INVALID, f"option {name} must not exceed {display_option(name, most_ms)}")
-        if not least_ms <= ms <= rules.TTL_MS_MAX:
+        if not least_ms <= ms <= validation.TTL_MS_MAX:
             raise errors.error(errors.INVALID, f"option {name} is out of range")
         return ms
 

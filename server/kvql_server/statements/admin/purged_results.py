@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 from kvql_server.catalog.records import DROPPED, NAMESPACE, Dropped, Namespace, decode_entry, first_name
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request import idempotency
 from kvql_server.transaction import Transaction
 

@@ -15,7 +15,7 @@ from kvql.values import Json
 from kvql_server.catalog.records import ADMIN, BUILT_IN, KNOWN, ROLE, USER, Role, User, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model import common_errors
-from kvql_server.model.rules import check_user_name
+from kvql_server.model.validation import check_user_name
 from kvql_server.request.context import Call
 from kvql_server.system.accounts import row_limits
 from kvql_server.transaction import Transaction

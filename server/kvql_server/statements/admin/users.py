@@ -17,7 +17,7 @@ from kvql_server.catalog.records import NAMESPACE, USER, User
 from kvql_server.catalog.review_ledger import Ledger
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model import common_errors
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.statements import formats
 from kvql_server.statements.admin import options, roles

@@ -23,7 +23,7 @@ from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.differences import ABSENT, Difference, Path, differences, is_identical
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Summary
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 from kvql_server.request.memory import Memory, weight
 from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.history import erased

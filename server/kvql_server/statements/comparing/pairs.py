@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, Protocol, TypeAlias
 
 from kvql.values.differences import ABSENT, is_identical
 from kvql_server.engines.base import Page, Snapshot
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 from kvql_server.request.memory import Memory
 from kvql_server.request.work import Work
 from kvql_server.sql.expressions.access_path import Path, point

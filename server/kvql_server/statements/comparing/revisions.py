@@ -11,7 +11,7 @@ from kvql.language.names import listed
 from kvql.result import Notice, WarningNotice
 from kvql_server.catalog.records import DROPPED, NAMESPACE, Dropped, Namespace, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Change
-from kvql_server.model.statement_lines import storages_in
+from kvql_server.model.commit_statement_format import storages_in
 from kvql_server.sql.history import as_of, erased
 from kvql_server.sql.operators.tables import Table
 from kvql_server.statements.comparing import definitions

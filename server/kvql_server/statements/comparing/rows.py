@@ -17,7 +17,7 @@ from kvql.values import Json, differences, from_micros
 from kvql.values.differences import ABSENT, Difference, is_identical
 from kvql_server.collections.heads import Head, summary
 from kvql_server.engines.base import Compacted
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 from kvql_server.request.context import Call
 from kvql_server.request.memory import Memory, weight
 from kvql_server.sql.history.as_of import AsOf

@@ -23,9 +23,9 @@ from kvql_server.catalog import records
 from kvql_server.catalog.records import CASCADE, NAMESPACE, NO_ACTION, RESTRICT, SET_DEFAULT, Constraint, Index
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put
 from kvql_server.model import common_errors
-from kvql_server.model.facts import Kind, of_fields
-from kvql_server.model.key_ranges import denied
-from kvql_server.model.statement_lines import FILTERS
+from kvql_server.model.commit_statement_format import FILTERS
+from kvql_server.model.permitted_key_ranges import denied
+from kvql_server.model.write_metadata import Kind, of_fields
 from kvql_server.request.key_rule import rule_of
 from kvql_server.request.lock_modes import OUTCOME
 from kvql_server.request.value_rule import value_rule

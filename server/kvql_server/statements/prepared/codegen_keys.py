@@ -13,7 +13,7 @@ from kvql_server.catalog.auth import READ, WRITE
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Delete, Put
 from kvql_server.engines.errors import Unusual
-from kvql_server.model import rules
+from kvql_server.model import validation
 from kvql_server.request.key_rule import allows_text
 from kvql_server.statements.keys import KEY_EXISTS, KEY_VALUE
 from kvql_server.statements.prepared.codegen import Code, need
@@ -32,7 +32,7 @@ def _refuse_heads(io: Reader) -> None:
     """Leave a statement that writes the head of a collection to the executor, which also changes the members."""
     for write in io.writes:
         old = io.get(write.namespace, write.key)
-        if old is not None and rules.is_head(old.value):
+        if old is not None and validation.is_head(old.value):
             raise Unusual
 
 
@@ -88,7 +88,7 @@ class ByKeys:
         """Read the pair with the key ``k`` into ``e``."""
         code = self._code
         # a key that exists is valid
-        valid = f"{code.bind(rules.keys_are_valid)}((k,), {allows_text(record)}, False)"
+        valid = f"{code.bind(validation.keys_are_valid)}((k,), {allows_text(record)}, False)"
         valid = "False" if record.keyed else valid  # the executor pads a number
         code.unless(f"(e := io.get({self._storage}, k)) is None and not {valid}")
 
@@ -100,7 +100,7 @@ class ByKeys:
         """Return the code for the time at which a new pair expires."""
         if not command.ttl_ms:
             return f"{start} + {default_ms * 1000}" if default_ms else "None"
-        self._code.add(f"{self._code.bind(rules.check_ttl)}({(ttl_ms := self._code.hole(command, 'ttl_ms'))})")
+        self._code.add(f"{self._code.bind(validation.check_ttl)}({(ttl_ms := self._code.hole(command, 'ttl_ms'))})")
         return f"{start} + {ttl_ms} * 1000"
 
     def get(self, command: pb.GetCommand) -> Ending:
@@ -134,7 +134,7 @@ class ByKeys:
         return "rows", "len(rows)", 0
 
     def expire(self, command: pb.ExpireCommand) -> Ending:
-        from kvql_server.model.facts import KEPT
+        from kvql_server.model.write_metadata import KEPT
 
         code, _ = self._code, self._open()
         code.unless(f"(e := io.get({self._storage}, k := {code.hole(command, 'key')})) is None")

@@ -10,11 +10,11 @@ from typing import Final
 
 from kvql.values import Json
 from kvql_server.collections.heads import HASH, Head
-from kvql_server.model import statement_lines
-from kvql_server.model.rules import is_head
+from kvql_server.model import commit_statement_format
+from kvql_server.model.validation import is_head
 from kvql_server.statements.purging.lives import Life, Past
 
-_GROWING: Final = frozenset({"HSET", "HMSET", "HSETNX", "HINCRBY", "HINCRBYFLOAT", "HDEL", statement_lines.CUT})
+_GROWING: Final = frozenset({"HSET", "HMSET", "HSETNX", "HINCRBY", "HINCRBYFLOAT", "HDEL", commit_statement_format.CUT})
 _REMOVING: Final = frozenset({"DEL", "UNLINK", "FLUSHDB", "FLUSHALL", "RENAME", "RENAMENX", "MOVE", "COPY"})
 
 
@@ -32,7 +32,7 @@ async def has_grown(past: Past, earlier: Life, later: Life) -> bool | None:
         return None
     if earlier.last.expires_at is not None and earlier.last.expires_at <= commit.meta.time:
         return False
-    commands = {line.text for line in statement_lines.parsed(commit.meta.statements)}
+    commands = {line.text for line in commit_statement_format.parsed(commit.meta.statements)}
     if commands.isdisjoint(_GROWING):
         return False
     return True if commands.isdisjoint(_REMOVING) else None

@@ -14,7 +14,7 @@ from kvql_server.engines.admin_interface import Erasing
 from kvql_server.engines.base import Page, Summary
 from kvql_server.engines.journal_records import Step
 from kvql_server.engines.sizes import pair_bytes
-from kvql_server.model.facts import earlier_key
+from kvql_server.model.write_metadata import earlier_key
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.access_path import Path, point
 from kvql_server.sql.history import row_facts

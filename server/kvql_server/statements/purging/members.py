@@ -15,7 +15,7 @@ from kvql_server.engines.admin_interface import Erasing
 from kvql_server.engines.base import members_storage
 from kvql_server.engines.erasures import Erasure
 from kvql_server.engines.sizes import pair_bytes
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.statements.purging.lives import Life, Past
 from kvql_server.transaction import Transaction

@@ -8,7 +8,7 @@ from typing import Final
 
 from kvql.values import Json
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request import idempotency
 from kvql_server.request.context import Call
 from kvql_server.statements.purging.plan import Plan

@@ -10,7 +10,7 @@ from kvql import errors
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import display, quote
-from kvql_server.model import rules
+from kvql_server.model import validation
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import costs, count_steps
@@ -43,7 +43,7 @@ class Answers(NamedTuple):
 async def check(transaction: Transaction, call: Call) -> Result:
     """Carry out an ASSERT statement. Raise P0004 if its condition is FALSE or NULL."""
     command = call.request.assertion
-    rules.check_assertion(command.message)
+    validation.check_assertion(command.message)
     steps = count_steps(command.condition)
     condition, answers = await _answers(transaction, call, command.condition)
     await load_if_needed(transaction, call, [command.condition])

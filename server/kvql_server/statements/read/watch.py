@@ -11,7 +11,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines import base
 from kvql_server.engines.base import Snapshot
-from kvql_server.model.key_ranges import Keys
+from kvql_server.model.permitted_key_ranges import Keys
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps

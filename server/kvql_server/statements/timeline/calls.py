@@ -2,8 +2,8 @@
 
 ``Store.update``, ``executemany``, IMPORT and a statement with BATCHES can each make many commits, which users think of
 as a single change. Each of these commits ends with a line that has the call's random ID
-(``statement_lines.call_line``). The line also has the revision at which the call began, so a search for the other
-commits doesn't have to read the whole history.
+(``commit_statement_format.call_line``). The line also has the revision at which the call began, so a search for the
+other commits doesn't have to read the whole history.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Final
 
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Summary
-from kvql_server.model.statement_lines import call_of
+from kvql_server.model.commit_statement_format import call_of
 from kvql_server.statements.timeline.commits import described
 from kvql_server.statements.timeline.sight import Sight
 

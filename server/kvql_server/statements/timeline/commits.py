@@ -27,7 +27,7 @@ from kvql_server.catalog.records import (
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Summary
 from kvql_server.engines.definitions import ERASED_KEY
 from kvql_server.engines.entries import Meta
-from kvql_server.model import statement_lines
+from kvql_server.model import commit_statement_format
 from kvql_server.statements.timeline.sight import Sight, Table
 
 ERASED_TABLE: Final = "(table)"
@@ -99,7 +99,7 @@ async def _ended(sight: Sight, parts: Mapping[str, Summary], definitions: _Defin
     """Return the tables that a commit has changed, but whose history no longer has it."""
     commit = next(iter(parts.values()))
     names = [table.name for table in definitions.tables if not sight.is_kept(table, commit.meta.time)]
-    for storage in statement_lines.storages_in(commit.meta.statements):
+    for storage in commit_statement_format.storages_in(commit.meta.statements):
         table = sight.tables.get(storage)
         if storage not in parts and table is not None and table.reach is None and table.since < commit.revision:
             oldest, _ = await sight.call.engine.find_oldest(storage)
@@ -112,28 +112,28 @@ async def _statements(sight: Sight, summary: Summary, definitions: _Definitions)
     """Return the statements of which the user may read all names."""
 
     async def may_read(name: str) -> bool:
-        if name == statement_lines.UNNAMED:
+        if name == commit_statement_format.UNNAMED:
             return bool(definitions.events) and not definitions.has_hidden
         tables = await sight.named(name, summary.revision)
         if not tables and is_of_catalog(name):
             return True
         return all(sight.shows_text(one, summary.meta.time) for one in tables or [definitions.created.get(name)])
 
-    lines = statement_lines.parsed(summary.meta.statements)
+    lines = commit_statement_format.parsed(summary.meta.statements)
     hidden = {name for line in lines for name in line.names if not await may_read(name)}
     if hidden:  # an index of a hidden table leaves no other trace if the commit also drops it
-        hidden.add(statement_lines.UNNAMED)
+        hidden.add(commit_statement_format.UNNAMED)
     texts = [
         line.text
         for line in lines
         if hidden.isdisjoint(line.names) and not await _names_hidden_schema(sight, line, summary.meta)
     ]
-    if len(texts) < len(lines) and statement_lines.CUT in texts:  # it would show how long the hidden ones are
-        texts.remove(statement_lines.CUT)
+    if len(texts) < len(lines) and commit_statement_format.CUT in texts:  # it would show how long the hidden ones are
+        texts.remove(commit_statement_format.CUT)
     return "; ".join(texts)
 
 
-async def _names_hidden_schema(sight: Sight, line: statement_lines.Line, meta: Meta) -> bool:
+async def _names_hidden_schema(sight: Sight, line: commit_statement_format.Line, meta: Meta) -> bool:
     """Return whether a text names a schema that does not exist for the user, for example in the type of a cast.
 
     A line lists only its tables, so this reads the text. The author has written these names, and may see them.

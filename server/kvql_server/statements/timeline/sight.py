@@ -11,7 +11,7 @@ from kvql_server.catalog import schemas
 from kvql_server.catalog.auth import Subject, rights_on
 from kvql_server.catalog.records import NAMESPACE, SCHEMA, Namespace, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Removed
-from kvql_server.model.key_ranges import Reach, prefix_end
+from kvql_server.model.permitted_key_ranges import Reach, prefix_end
 from kvql_server.request.context import Call
 from kvql_server.sql.history import retention
 from kvql_server.transaction import Transaction

@@ -23,9 +23,9 @@ from kvql.errors import Reason
 from kvql.result import Notice
 from kvql_server.collections.layout import SEPARATOR
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Put, Removed, members_storage
-from kvql_server.model import facts, statement_lines
-from kvql_server.model.facts import ALL_EXCEPT, ALL_FIELDS, NO_FIELDS, Remainders
+from kvql_server.model import commit_statement_format, write_metadata
 from kvql_server.model.sameness import is_same_value
+from kvql_server.model.write_metadata import ALL_EXCEPT, ALL_FIELDS, NO_FIELDS, Remainders
 from kvql_server.sql.history import undo_records
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.sql.history.undo_records import UndoRecord
@@ -97,12 +97,12 @@ async def find_undone(transaction: Transaction, sight: Sight, revisions: range) 
 
 def is_undo(lines: str) -> bool:
     # most commits lack both, and need not be parsed
-    may_be_undo = statement_lines.UNDOES in lines or "RESTORE" in lines
+    may_be_undo = commit_statement_format.UNDOES in lines or "RESTORE" in lines
     return may_be_undo and any(write.undone for write in statements_of(lines))
 
 
 def _is_any_undo(lines: str) -> bool:
-    return statement_lines.UNDO_RECORD in lines or is_undo(lines)
+    return commit_statement_format.UNDO_RECORD in lines or is_undo(lines)
 
 
 class Replay:
@@ -183,11 +183,11 @@ class Replay:
         return False
 
     def _add_commit(self, storage: str, revision: int, lines: str) -> None:
-        if statement_lines.UNDO_RECORD in lines:
+        if commit_statement_format.UNDO_RECORD in lines:
             self._add_undo(revision, lines)
         elif is_undo(lines):
             self._unrecorded[revision] = [one.undone for one in statements_of(lines) if one.undone]
-        if statement_lines.RESTORED_TO not in lines:
+        if commit_statement_format.RESTORED_TO not in lines:
             return
         if restored := undo_records.restored_revisions(lines, storage.removesuffix(MEMBERS)):
             is_alone = len(restored) == len(statements_of(lines)) == 1
@@ -296,7 +296,7 @@ class Replay:
             by_undo = {undo: remainders.get((key, undo), {}) for undo in states if undo in self._undos}
             deleted_by = {undo for undo in by_undo if states[undo] is DELETED}
             if self._writes is not None and (write := self._writes.write(storage, key)) is not None:
-                by_undo[self._uncommitted] = facts.remainders(write.facts) if isinstance(write, Put) else {}
+                by_undo[self._uncommitted] = write_metadata.remainders(write.facts) if isinstance(write, Put) else {}
                 if not isinstance(write, Put):
                     deleted_by.add(self._uncommitted)
             targets = self._targets(storage, changes, by_undo)
@@ -452,7 +452,7 @@ class Replay:
             async for page in self._snapshot.facts(storage, undo - 1, undo):
                 await self._work.turn()
                 self._work.take(_ROW_BYTES * len(page))
-                found.update({(one.key, undo): facts.remainders(one.text) for one in page})
+                found.update({(one.key, undo): write_metadata.remainders(one.text) for one in page})
         return found
 
     async def _row_histories(self, storage: str, needs_values: bool) -> AsyncIterator[tuple[str, dict[int, Any]]]:
@@ -485,7 +485,7 @@ def _fields_in_effect(
     for undo, own in kept.items():
         earlier = [fields for other, fields in reverted_by.items() if other in counted_before[undo]]
         found = set() if own == ALL_FIELDS else names.difference(*earlier)
-        reverted_by[undo] = {name for name in found if not facts.is_within(name, own or ())}
+        reverted_by[undo] = {name for name in found if not write_metadata.is_within(name, own or ())}
     reverted = set[str]().union(*[fields for undo, fields in reverted_by.items() if undo in counting])
     if not reverted:
         return ALL_FIELDS

@@ -21,7 +21,7 @@ from enum import Enum, IntEnum, auto
 from typing import Final, NamedTuple
 
 from kvql.language.names import short
-from kvql_server.model.facts import Kind
+from kvql_server.model.write_metadata import Kind
 
 FIELDS_MAX: Final = 100
 """The number of findings of each kind that are kept for one pair. A collection can have millions of members."""

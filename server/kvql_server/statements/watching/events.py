@@ -22,7 +22,7 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.collections.heads import marked_summary, summary
 from kvql_server.engines.base import Change, Commit, Page, WholeEntry
 from kvql_server.engines.sizes import run_bytes
-from kvql_server.model.key_ranges import Keys, Reach
+from kvql_server.model.permitted_key_ranges import Keys, Reach
 from kvql_server.request import expiry, time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.work import Work

@@ -10,7 +10,7 @@ import hashlib
 from typing import Final
 
 from kvql import errors
-from kvql_server.model.key_ranges import Keys
+from kvql_server.model.permitted_key_ranges import Keys
 
 Prefixes = tuple[str, ...]
 _BYTES_MAX: Final = 600

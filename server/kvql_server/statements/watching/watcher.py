@@ -28,7 +28,7 @@ from kvql.errors import Error
 from kvql_server.catalog.records import ColumnChange, Namespace
 from kvql_server.engines import base, peers
 from kvql_server.engines.base import Page, Snapshot
-from kvql_server.model.key_ranges import Reach
+from kvql_server.model.permitted_key_ranges import Reach
 from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
 from kvql_server.request.pages import Pages

@@ -12,8 +12,8 @@ from kvql.values import Json
 from kvql.values.json_text import JSON_NULL, is_json_null
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Engine
-from kvql_server.model import rules
-from kvql_server.model.key_ranges import denied
+from kvql_server.model import validation
+from kvql_server.model.permitted_key_ranges import denied
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import rule_of
 from kvql_server.request.value_rule import value_rule
@@ -43,7 +43,7 @@ class Admission:
 
     complete: Completer | None = None
     """Adds the generated columns to a row, and applies the CHECKs of its table."""
-    _value_rule = rules.ValueRule(limit=rules.LARGEST_LIMIT)
+    _value_rule = validation.ValueRule(limit=validation.LARGEST_LIMIT)
     _narrow_columns: NarrowColumns | None = None
 
     def __init__(self, transaction: Transaction, call: Call, namespace: str, record: Namespace) -> None:
@@ -82,7 +82,7 @@ class Admission:
     def anywhere(cls) -> Admission:
         """Return the rules that all namespaces have."""
         made = cls.__new__(cls)
-        made.namespace, made.fields, made.rule, made.reach = "", (), rules.KeyRule(text=True), None
+        made.namespace, made.fields, made.rule, made.reach = "", (), validation.KeyRule(text=True), None
         return made
 
     def check_values(self, values: Sequence[Any], item: int = 0, kept: Container[str] = ()) -> None:

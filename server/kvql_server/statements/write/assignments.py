@@ -21,7 +21,7 @@ from kvql.values.sql_types import named
 from kvql_server.catalog.records import ALWAYS, Field, Namespace
 from kvql_server.engines.base import Entry, Origin
 from kvql_server.engines.errors import Unusual
-from kvql_server.model import common_errors, rules
+from kvql_server.model import common_errors, validation
 from kvql_server.request.context import Call
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Builder, Item, binder
@@ -176,7 +176,7 @@ class Assignments:
         fields = self._admission.fields
         if len(entries) < _MANY or not self.new_fields.has_compared or (fields and not self._sets_declared):
             return None
-        if self._admission.has_collections and any(rules.is_head(entry.value) for entry in entries):
+        if self._admission.has_collections and any(validation.is_head(entry.value) for entry in entries):
             return None
         if self.effects.has_probes:
             rows = [row[:-1] for row in rows]
@@ -298,7 +298,7 @@ class Assignments:
         changed_inside = set[str | int]()
         target = self.targets[0]
         may_slip = self._is_suspect
-        if self._admission.has_collections and rules.is_head(value) and not (self._is_upsert and self._sets_whole):
+        if self._admission.has_collections and validation.is_head(value) and not (self._is_upsert and self._sets_whole):
             return value, self._end_of_collection(values)
         try:
             if (editor := self._editor) is not None:
@@ -358,7 +358,7 @@ class Assignments:
     def _end_of_collection(self, values: Sequence[Any]) -> int | None:
         """Return the new time of expiry of a head. Nothing else can be assigned."""
         if any(one.column not in (TTL, EXPIRES_AT) for one in self.targets):
-            raise rules.head_error(self._admission.namespace)
+            raise validation.head_error(self._admission.namespace)
         new = unglued(values[0], None, ()) if type(values[0]) is Glued else values[0]
         return end_of(self.targets[0].column, new, self._now)
 
@@ -555,7 +555,7 @@ def end_of(column: str, value: Any, now: int) -> int | None:
             value = parse_interval(value)
     if column == TTL and isinstance(value, timedelta):
         micros = to_interval_micros(value)
-        rules.check_ttl(-(-micros // 1000))
+        validation.check_ttl(-(-micros // 1000))
         return now + micros
     if column == EXPIRES_AT and isinstance(value, datetime):
         return to_micros(value)

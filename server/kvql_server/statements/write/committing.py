@@ -13,8 +13,8 @@ from itertools import repeat
 from kvql_server.catalog.records import NAMESPACE, ROLE, USER
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Put, RangeUnchanged
-from kvql_server.model.key_ranges import prefix_end
-from kvql_server.model.rules import is_head
+from kvql_server.model.permitted_key_ranges import prefix_end
+from kvql_server.model.validation import is_head
 from kvql_server.request.context import Call
 from kvql_server.request.idempotency import Key
 from kvql_server.sql.history import texts

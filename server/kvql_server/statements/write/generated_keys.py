@@ -9,7 +9,7 @@ from typing import Any, Final
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, SEQUENCE
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Unchanged
-from kvql_server.model.key_ranges import denied
+from kvql_server.model.permitted_key_ranges import denied
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import conflict_error

@@ -19,7 +19,7 @@ from kvql.values import Json
 from kvql_server.catalog.records import NAMESPACE, Namespace, encode
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Duplicate, Put, Unchanged
-from kvql_server.model.key_ranges import Reach
+from kvql_server.model.permitted_key_ranges import Reach
 from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
 from kvql_server.request.idempotency import Key

@@ -8,7 +8,7 @@ from typing import Any
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Entry
-from kvql_server.model import statement_lines
+from kvql_server.model import commit_statement_format
 from kvql_server.request.context import Call
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.costing import costs
@@ -59,7 +59,9 @@ def lines_of(builder: Builder, expression: pb.Expression, storage: str) -> str:
     names = inputs_of(Write((), tree), locate, lambda node: builder.constants.given(node.step.arity, node.value).value)
     found = reads.line_of(storage, reads.of_names(builder.scope, names))
     if needs_value(tree, locate):
-        found += statement_lines.line_of([builder.scope.namespace or ""], "", statement_lines.NEEDS_VALUE)
+        found += commit_statement_format.line_of(
+            [builder.scope.namespace or ""], "", commit_statement_format.NEEDS_VALUE
+        )
     return found
 
 

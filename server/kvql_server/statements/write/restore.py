@@ -27,8 +27,8 @@ from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import NAMESPACE, Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page, members_storage
 from kvql_server.engines.row_layouts import UNCOMMITTED, Conversion
-from kvql_server.model.rules import is_head
 from kvql_server.model.sameness import is_same_value
+from kvql_server.model.validation import is_head
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import check_keys, padded

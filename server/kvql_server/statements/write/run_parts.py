@@ -15,7 +15,7 @@ from kvql.errors import Error
 from kvql.result import Result
 from kvql_server.engines import base, peers
 from kvql_server.engines.admin_interface import file_reading
-from kvql_server.model import rules
+from kvql_server.model import validation
 from kvql_server.request.context import Call
 from kvql_server.request.errors import NotAdmitted, engine_error
 from kvql_server.request.idempotency import WHOLE, Key, Progress, final, progress
@@ -34,7 +34,7 @@ class Diverted(Exception):
 async def write_run(call: Call, key: Key | None) -> Result:
     """Carry out those statements of a request that have not been carried out yet. Each is a commit of its own."""
     run, tries = await read(call), call.settings.conflict_retries_max
-    rules.check_comment(call.request.comment)
+    validation.check_comment(call.request.comment)
     done = Progress(Result(row_count=0), 0) if key is None else await progress(call, key)
     write_part = _write_part if key is None or call.engine.abilities.is_only_server else _write_shared
     while done.next != WHOLE:

@@ -20,7 +20,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, literal, sum_in
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Namespace
-from kvql_server.model import rules
+from kvql_server.model import validation
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps, uses
 from kvql_server.statements.keys import AT_ONCE_MAX, PUTS_AT_ONCE_MAX, UPDATE_HINT, exists, many, missing
@@ -142,7 +142,7 @@ def _read(call: Call, objects: Sequence[Json] | None) -> Run:
     if sizes is not None and (sum(sizes) != len(keys) or 0 in sizes):
         raise errors.error(errors.INVALID, "statement_sizes must be positive and add up to the number of keys")
     if command.ttl_ms:
-        rules.check_ttl(command.ttl_ms)
+        validation.check_ttl(command.ttl_ms)
         if mode == UPDATE:
             raise errors.error(
                 errors.INVALID, "UPDATE does not accept a TTL", hint="use EXPIRE to set a TTL, or PERSIST to remove one"

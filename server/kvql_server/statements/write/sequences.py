@@ -24,7 +24,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, EngineError, Entry, Put
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import Definition
 from kvql_server.model import common_errors
-from kvql_server.model.key_ranges import Keys, denied, prefix_end
+from kvql_server.model.permitted_key_ranges import Keys, denied, prefix_end
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call
 from kvql_server.request.errors import Restart

@@ -23,9 +23,9 @@ from kvql_server.collections import kinds
 from kvql_server.collections.base import Collection, may_have_collections
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page
 from kvql_server.engines.sizes import entries_bytes
-from kvql_server.model import facts
-from kvql_server.model.key_ranges import Range, prefix_end
-from kvql_server.model.rules import is_head
+from kvql_server.model import write_metadata
+from kvql_server.model.permitted_key_ranges import Range, prefix_end
+from kvql_server.model.validation import is_head
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import check_keys, rule_of
 from kvql_server.request.value_rule import value_rule
@@ -260,7 +260,7 @@ class _Transfer:
     async def _facts_of_moves(self, keys: Sequence[str]) -> list[str]:
         transaction = self._transaction
         if has_none(transaction.writes.of(transaction.storage(self._source)), keys):
-            return [facts.with_earlier_key(facts.KEPT, key) for key in keys]
+            return [write_metadata.with_earlier_key(write_metadata.KEPT, key) for key in keys]
         return [await transaction.writing.facts_of_move(self._source, key) for key in keys]
 
     def _finish(self, page: Page) -> None:

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
-from kvql_server.model.facts import Kind, Path
+from kvql_server.model.write_metadata import Kind, Path
 from kvql_server.sql.expressions.cast_rules import Cast
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.history.effects import Effects, bare, wrappers

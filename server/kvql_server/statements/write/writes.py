@@ -8,7 +8,7 @@ from kvql.errors import Error
 from kvql.result import Notice, Result
 from kvql_server.catalog.records import CHECK, NAMESPACE, Namespace, encode
 from kvql_server.engines.base import NEW_KEY, SYSTEM_NAMESPACE
-from kvql_server.model.rules import head_error, is_head
+from kvql_server.model.validation import head_error, is_head
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import padded
 from kvql_server.sql.history import texts

@@ -10,8 +10,8 @@ import redis
 from kvql_server.engines.base import Delete, Put, Transaction, at_once
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.os_files import OsFiles
-from kvql_server.model import facts
-from kvql_server.model.statement_lines import line_of
+from kvql_server.model import write_metadata
+from kvql_server.model.commit_statement_format import line_of
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.sql.history.row_facts import FactReader
 from kvql_server.transaction import write_set
@@ -271,7 +271,9 @@ def test_a_key_that_an_undo_has_changed_back_is_not_doubled(store):
 
 
 def test_any_name_fits_into_facts_and_their_length_is_limited():
-    odd = facts.Facts({("a.b", "%2E\t\n", ""): facts.Kind.ADDED}, "old\nkey")
-    assert facts.parsed(odd.text) == odd
-    many = facts.Facts({(f"field {n}",): facts.Kind.SET for n in range(1000)} | {("n",): facts.Kind.ADDED})
+    odd = write_metadata.Facts({("a.b", "%2E\t\n", ""): write_metadata.Kind.ADDED}, "old\nkey")
+    assert write_metadata.parsed(odd.text) == odd
+    many = write_metadata.Facts(
+        {(f"field {n}",): write_metadata.Kind.SET for n in range(1000)} | {("n",): write_metadata.Kind.ADDED}
+    )
     assert many.text == "?\t+.n"

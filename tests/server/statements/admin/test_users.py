@@ -16,7 +16,7 @@ from kvql_server.catalog.records import USER, Catalog, User, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.executor import Lane, step
 from kvql_server.frontends.shared.text_statements import requests
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request.idempotency import OUTCOME
 from kvql_server.transaction import Transaction
 

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 from kvql_server.engines.base import DiskFailed, StoreFull
-from kvql_server.model.digests import key_token
+from kvql_server.model.read_digests import key_token
 from kvql_server.sql.history import digests
 from kvql_server.statements.purging import outcomes
 

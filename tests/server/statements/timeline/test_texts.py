@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any
 
 import pytest
-from kvql_server.model import statement_lines
+from kvql_server.model import commit_statement_format
 from kvql_server.sql.expressions.decompiler.styles import Shown
 from kvql_server.sql.expressions.text import text as shown
 from kvql_server.sql.history.texts import writes
@@ -81,13 +81,13 @@ def test_the_names_of_json_members_are_values(con: Any) -> None:
 )
 def test_a_text_has_no_needless_brackets(text) -> None:
     request = compile_statement(kvql.parse_statement(text.replace("?", "77")))
-    assert statement_lines.parsed(writes.line(request, ""))[0].text == text
+    assert commit_statement_format.parsed(writes.line(request, ""))[0].text == text
 
 
 def test_an_unknown_operator_is_omitted() -> None:
     request = compile_statement(kvql.parse_statement("DELETE FROM t WHERE s = 'secret'"))
     request.delete_rows.where.steps[-1].op = 999
-    assert statement_lines.parsed(writes.line(request, ""))[0].text == "DELETE FROM t WHERE …"
+    assert commit_statement_format.parsed(writes.line(request, ""))[0].text == "DELETE FROM t WHERE …"
 
 
 def test_explain_keeps_quotes_and_shows_deep_expressions(con: Any) -> None:
@@ -172,7 +172,7 @@ def test_long_texts_are_cut(con: Any) -> None:
         for number in range(20):
             con.execute(f"UPDATE t AS t{number} SET s = " + " || ".join(["coalesce(upper(''), '')::text"] * 40))
     *first, last = texts(con)[0].split("; ")
-    assert [(len(text), text[-1]) for text in first] == [(statement_lines.TEXT_MAX, "…")] * 4
+    assert [(len(text), text[-1]) for text in first] == [(commit_statement_format.TEXT_MAX, "…")] * 4
     assert last == "…"
 
 
@@ -181,5 +181,5 @@ def test_a_malformed_request_is_printed() -> None:
     where = pb.Expression(steps=[pb.Step(op=pb.OP_ADD)])
     delete = pb.DeleteRowsCommand(namespace="a\tb\nc", sources=sources, where=where)
     request = pb.Request(delete_rows=delete, queries=[pb.SelectCommand(sources=sources)])
-    (line,) = statement_lines.parsed(writes.line(request, ""))
+    (line,) = commit_statement_format.parsed(writes.line(request, ""))
     assert line.names == ["a b c"] and line.text.endswith("WHERE …")

@@ -120,7 +120,9 @@ def test_casts_that_an_older_release_ignored_are_found(monkeypatch, right, wrong
     monkeypatch.setattr(recorded, "_writes_in", recorded._writes_in.__wrapped__)  # keep the cache clean
     # write the facts as 0.8.0 did
     monkeypatch.setattr(effects, "lossy_casts", lambda roots, bindings: {})
-    monkeypatch.setattr(facts, "lines", SimpleNamespace(**vars(facts.lines) | {"CHECKS_CASTS": ""}))
+    monkeypatch.setattr(
+        facts, "commit_statement_format", SimpleNamespace(**vars(facts.commit_statement_format) | {"CHECKS_CASTS": ""})
+    )
     assert merged(DOCUMENT.replace("#", right), f"UPDATE t SET n = {wrong}", f"UPDATE t SET {later}") == expected
 
 

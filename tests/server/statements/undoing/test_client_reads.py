@@ -10,7 +10,7 @@ from kvql_server.engines.base import reads_storage
 from kvql_server.engines.entries import Entry, Meta
 from kvql_server.engines.hashtable.history_archive import encoding
 from kvql_server.executor import step
-from kvql_server.model import digests
+from kvql_server.model import read_digests
 from kvql_server.statements.undoing.side_effects import wrong_values
 from kvql_server.tools.content_hash import content_hash
 from kvql_server.transaction import read_digest, write_set
@@ -399,7 +399,7 @@ def test_a_wrong_call_is_refused(con, statement, code):
 # ── erasure ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
 EMAIL = "ann@example.com"
-TOKEN = digests.key_token(EMAIL)
+TOKEN = read_digests.key_token(EMAIL)
 USERS = f"""
 CREATE NAMESPACE users WITH (keys = 'text'); CREATE NAMESPACE log;
 INSERT INTO users VALUES ('{EMAIL}', 1), ('bob', 1), ('cy', 1)
@@ -444,7 +444,7 @@ def test_purge_replaces_the_parts_with_the_key_by_the_whole_table(users, is_save
     if is_saved:
         users("VACUUM")
     users(f"PURGE FROM users WHERE key = '{EMAIL}'")
-    assert stored_digests(users) == ["< *", f"<v {digests.key_token('bob')}", f"<v {digests.key_token('cy')}"]
+    assert stored_digests(users) == ["< *", f"<v {read_digests.key_token('bob')}", f"<v {read_digests.key_token('cy')}"]
     result = users.first.result(f"RESTORE REVISION {wrong}")
     certain, possible = [one.message for one in result.notices if "later commit" in one.message]
     assert certain.endswith(f"revision {readers[1]}") and possible.endswith(f"revision {readers[0]}")
@@ -462,7 +462,7 @@ def test_purge_takes_the_hash_off_the_disk_at_once(tmp_path, monkeypatch, is_sav
         assert TOKEN.encode() in on_disk(tmp_path)
         con.execute("PURGE FROM users WHERE key LIKE 'ann%'")
         assert TOKEN.encode() not in on_disk(tmp_path)
-        assert digests.key_token("bob").encode() in on_disk(tmp_path)
+        assert read_digests.key_token("bob").encode() in on_disk(tmp_path)
 
 
 def test_the_reader_of_the_only_wrong_row_is_still_found_after_its_purge(users):
@@ -477,7 +477,7 @@ def test_the_reader_of_the_only_wrong_row_is_still_found_after_its_purge(users):
 def test_purge_reaches_prefixes_and_keys_that_never_had_a_row(users):
     look_up(users, "dan@example.com")
     users("BEGIN; SELECT count(*) FROM users WHERE key LIKE 'ann@%'; PUT x 1; COMMIT")
-    assert digests.prefix_token("ann@") in stored_digests(users)[1]
+    assert read_digests.prefix_token("ann@") in stored_digests(users)[1]
     users(f"PURGE FROM users WHERE key IN ('dan@example.com', '{EMAIL}')")
     assert stored_digests(users) == ["< *", "< *"]
 

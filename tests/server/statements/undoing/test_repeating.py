@@ -4,7 +4,7 @@ from contextlib import closing
 from random import Random
 
 import pytest
-from kvql_server.model import statement_lines
+from kvql_server.model import commit_statement_format
 from kvql_server.sql.history import undo_records
 from kvql_server.statements.undoing.driver.statement import Undo
 
@@ -344,8 +344,8 @@ def test_purge_leaves_no_trace_of_a_skipped_row(tmp_path):
 
 def test_a_long_record_is_not_cut():
     record = undo_records.UndoRecord(set(Random(1).sample(range(10**9), 8_000)), {"a b.c": {3, 4}}, {})
-    statement = statement_lines.line_of(["t"], "DELETE FROM t", "d")
-    lines = statement_lines.added(statement_lines.added("", record.line), statement)
+    statement = commit_statement_format.line_of(["t"], "DELETE FROM t", "d")
+    lines = commit_statement_format.added(commit_statement_format.added("", record.line), statement)
     assert lines == record.line + statement
     assert undo_records.of_commit(lines) == record
 

@@ -23,7 +23,7 @@ from kvql_server.engines.hashtable.checkpoint_history import FactColumn
 from kvql_server.engines.hashtable.history_archive.volume import ERASED, NO_BLOCK, Block, Directory, Page
 from kvql_server.engines.journal_records import DELETED, INSERTED, NO_STATE, UPDATED, Erased, Step
 from kvql_server.engines.sizes import value_bytes
-from kvql_server.model import digests, statement_lines
+from kvql_server.model import commit_statement_format, read_digests
 
 PAGE_STEPS = 1024
 _STATEMENTS_MAX: Final = 500
@@ -148,11 +148,11 @@ def _page(steps: list[Step], revisions: array[int], kinds: bytes, blocks: array[
     numbers = [origins.setdefault(meta.origin, len(origins)) for meta in metas]
     optional = (list(origins), numbers) if any(origins) else ([], [])
     page = _encode(Page(numbers_bytes(revisions), kinds, numbers_bytes(blocks), which, rows, list(texts), *optional))
-    return _compressed(page) if _is_digest(steps[0]) or any(map(statement_lines.has_digest, texts)) else page
+    return _compressed(page) if _is_digest(steps[0]) or any(map(commit_statement_format.has_digest, texts)) else page
 
 
 def _is_digest(step: Step) -> bool:
-    return step.key.startswith(digests.KEY)
+    return step.key.startswith(read_digests.KEY)
 
 
 def _compressed(piece: bytes) -> bytes:

@@ -23,7 +23,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.hosts import process
 from kvql.support.patterns import lazy_pattern
-from kvql_server.model import rules
+from kvql_server.model import validation
 from kvql_server.request.work import check_deadline
 
 _MEMORY_MAX: Final = 1024 * 1024
@@ -191,7 +191,7 @@ process.in_child(_after_fork)
 
 
 def check_compilable(pattern: str) -> None:
-    rules.check_pattern(pattern)
+    validation.check_pattern(pattern)
     if len(_COSTLY.findall(pattern)) > _COSTLY_MAX:
         raise _too_large()
 

@@ -14,7 +14,7 @@ from typing import Any, Final
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX
-from kvql_server.model.statement_lines import (
+from kvql_server.model.commit_statement_format import (
     ANY_WRITE,
     DELETES,
     DRAINS,

@@ -10,7 +10,7 @@ from kvql.language.names import quoted
 from kvql.printer import expressions, queries
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX, sql_types
-from kvql_server.model.statement_lines import CUT, UNNAMED
+from kvql_server.model.commit_statement_format import CUT, UNNAMED
 from kvql_server.sql.expressions.decompiler.statements import Decompiler
 from kvql_server.sql.expressions.decompiler.styles import Shown
 

@@ -8,7 +8,7 @@ from typing import Any, Final
 from kvql.language.dialects import dialect_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX
-from kvql_server.model.statement_lines import CUT, TEXT_MAX
+from kvql_server.model.commit_statement_format import CUT, TEXT_MAX
 from kvql_server.sql.expressions.decompiler.styles import Shown
 from kvql_server.sql.history.texts import writes
 from kvql_server.sql.history.texts.definitions import flag, full_name, words

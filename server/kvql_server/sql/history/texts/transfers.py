@@ -5,7 +5,7 @@ from __future__ import annotations
 from kvql.language.names import sql_table
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX
-from kvql_server.model.statement_lines import (
+from kvql_server.model.commit_statement_format import (
     ANY_KEYS,
     BY_KEY,
     COPIES,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvql.printer.statements import statement
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.model.statement_lines import CUT
+from kvql_server.model.commit_statement_format import CUT
 from kvql_server.sql.expressions.decompiler.expressions import MALFORMED
 from kvql_server.sql.expressions.decompiler.statements import SQL_COMMANDS, Decompiler
 from kvql_server.sql.expressions.decompiler.styles import Shown

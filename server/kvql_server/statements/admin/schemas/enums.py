@@ -19,8 +19,8 @@ from kvql_server.catalog import schemas
 from kvql_server.catalog.records import NAMESPACE, TYPE, Namespace, decode
 from kvql_server.catalog.schemas import EnumRecord
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.model import rules
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model import validation
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.sql import enum_uses
 from kvql_server.statements import formats
@@ -67,7 +67,7 @@ async def _is_used(changes: Schema, oid: int) -> bool:
 
 async def _check_new(changes: Schema, name: str) -> None:
     formats.require(changes.call.engine, formats.SCHEMAS)
-    rules.check_table(name)
+    validation.check_table(name)
     subject = await changes.subject()
     if is_temporary(name):
         raise errors.error(errors.NOT_SUPPORTED, "temporary types are not supported")

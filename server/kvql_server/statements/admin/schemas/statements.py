@@ -14,7 +14,7 @@ from kvql_server.catalog import schemas
 from kvql_server.catalog.records import NAMESPACE, SCHEMA, SEQUENCES, TYPE
 from kvql_server.catalog.schemas import SchemaRecord
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.model import rules
+from kvql_server.model import validation
 from kvql_server.request.context import Call
 from kvql_server.statements import formats
 from kvql_server.statements.admin.schemas import enums, owning
@@ -43,7 +43,7 @@ async def add(changes: Schema, name: str, record: SchemaRecord) -> None:
     call = changes.call
     subject = await changes.subject()
     formats.require(call.engine, formats.SCHEMAS)
-    if "." in name or not rules.is_table_name(name):
+    if "." in name or not validation.is_table_name(name):
         raise errors.error(errors.INVALID, f'invalid schema name "{short(name)}"', hint="use letters, digits and _")
     if not name.startswith("pg_") and await schemas.may_use(changes.transaction, subject, name):
         raise _taken(name)

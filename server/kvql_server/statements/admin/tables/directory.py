@@ -13,7 +13,7 @@ from weakref import WeakKeyDictionary
 
 from kvql_server.catalog.records import Catalog
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Entry, Put
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
 

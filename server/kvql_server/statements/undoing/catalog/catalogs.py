@@ -19,7 +19,7 @@ from kvql_server.catalog.records import (
     decode_entry,
 )
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page, Pause
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.transaction import Transaction
 
 T = TypeVar("T")

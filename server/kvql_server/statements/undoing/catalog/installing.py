@@ -13,7 +13,7 @@ from kvql_server.catalog import column_history
 from kvql_server.catalog.auth import rights_on
 from kvql_server.catalog.records import NAMESPACE, NEVER_RESTORED, PUBLIC, SEQUENCES, STORAGE, Field, Index, Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.model.sameness import is_same_value
 from kvql_server.statements import jobs
 from kvql_server.statements.admin import dropped, grants

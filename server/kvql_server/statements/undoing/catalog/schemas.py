@@ -19,7 +19,7 @@ from kvql_server.catalog import schemas
 from kvql_server.catalog.records import NAMESPACE, SCHEMA, SEQUENCES, TYPE
 from kvql_server.catalog.schemas import EnumRecord, Owned, SchemaRecord
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.sql import enum_uses
 from kvql_server.statements.admin.schemas import enums, labels, restoring
 from kvql_server.statements.admin.tables.schema import Schema

@@ -17,7 +17,7 @@ from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql.values.texts import shorten
 from kvql_server.catalog.records import NAMESPACE, TYPE
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
-from kvql_server.model.facts import Kind
+from kvql_server.model.write_metadata import Kind
 from kvql_server.sql.expressions.text import text
 from kvql_server.statements.undoing.catalog.catalogs import Relation
 from kvql_server.statements.undoing.driver.commits import Commits

@@ -18,7 +18,7 @@ from kvql_server.catalog.auth import Subject, is_of_catalog, rights_on
 from kvql_server.catalog.records import NAMESPACE, first_name
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Change, Removed, Snapshot, members_storage
 from kvql_server.engines.definitions import ERASED_KEY
-from kvql_server.model import statement_lines
+from kvql_server.model import commit_statement_format
 from kvql_server.request.context import Call
 from kvql_server.request.work import PIECE_ROWS
 from kvql_server.sql.history import erased, retention
@@ -209,7 +209,7 @@ class Commits:
     def _is_known(self, name: str) -> bool:
         """Return whether a name in a statement of the commits is that of a table which was not purged."""
         relations = [one for catalog in self.catalogs for one in (*catalog.live.values(), *catalog.dropped.values())]
-        is_table = not (is_temporary(name) or is_of_catalog(name) or name == statement_lines.UNNAMED)
+        is_table = not (is_temporary(name) or is_of_catalog(name) or name == commit_statement_format.UNNAMED)
         return not is_table or any(name in (one.name, first_name(one.storage)) for one in relations)
 
     async def _may_have_written(self, relation: Relation, names: set[str], gaps: set[int]) -> bool:
@@ -291,13 +291,13 @@ class Commits:
                     is_written = True
                     self.updated[storage] += commit.updated
                     self._erased += commit.erased
-                    self.has_undo |= statement_lines.UNDO_RECORD in commit.meta.statements
+                    self.has_undo |= commit_statement_format.UNDO_RECORD in commit.meta.statements
                     if storage == SYSTEM_NAMESPACE:
                         self.definers[commit.revision] = commit.meta.statements
                     self.traces.add(commit.revision, commit.meta.statements)
                     if commit.meta.statements and commit.revision <= self._defined_from:
                         self._has_lost_definitions = True
-                    self._storages.update([storage], statement_lines.storages_in(commit.meta.statements))
+                    self._storages.update([storage], commit_statement_format.storages_in(commit.meta.statements))
         return is_written
 
     async def _note_expiries(self, members: str) -> None:

@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Snapshot, Summary
-from kvql_server.model import statement_lines
+from kvql_server.model import commit_statement_format
 from kvql_server.request.work import Work
 from kvql_server.sql.history import row_facts, undo_records
 from kvql_server.sql.history.recorded import statements_of
@@ -178,7 +178,7 @@ class EarlierUndos:
 
 
 def _has_record(lines: str) -> bool:
-    return statement_lines.UNDO_RECORD in lines
+    return commit_statement_format.UNDO_RECORD in lines
 
 
 @lru_cache(maxsize=256)

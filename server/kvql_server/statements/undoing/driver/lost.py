@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from kvql_server.engines.base import Pause, Snapshot
-from kvql_server.model import statement_lines
+from kvql_server.model import commit_statement_format
 from kvql_server.sql.history.recorded import writes_to
 
 
@@ -30,28 +30,30 @@ class Traces:
         return {
             revision
             for statements, revisions in self._revisions.items()
-            if any(len(line.names) > 1 and _has_name(line, names) for line in statement_lines.parsed(statements))
+            if any(
+                len(line.names) > 1 and _has_name(line, names) for line in commit_statement_format.parsed(statements)
+            )
             for revision in revisions
         }
 
     def sources(self, before: int) -> set[str]:
         """Return the names in the statements with several tables, of the commits before a revision."""
         texts = [statements for statements, revisions in self._revisions.items() if min(revisions) < before]
-        lines = [line for statements in texts for line in statement_lines.parsed(statements)]
+        lines = [line for statements in texts for line in commit_statement_format.parsed(statements)]
         return {name for line in lines if len(line.names) > 1 for name in line.names}
 
     def removers(self, storage: str, names: Collection[str]) -> set[int]:
         """Return the commits that have written a table, unless their statements show that they removed no row of it."""
         found: set[int] = set()
         for statements, revisions in self._revisions.items():
-            if storage in statement_lines.storages_in(statements):
+            if storage in commit_statement_format.storages_in(statements):
                 own = writes_to(statements, names)
                 if not own or any(one.deletes or one.moves for one in own):
                     found |= revisions
         return found
 
 
-def _has_name(line: statement_lines.Line, names: Collection[str]) -> bool:
+def _has_name(line: commit_statement_format.Line, names: Collection[str]) -> bool:
     return any(name in names for name in line.names)
 
 

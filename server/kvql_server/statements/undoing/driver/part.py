@@ -6,7 +6,7 @@ from collections.abc import Hashable, Sequence
 
 from kvql.result import Notice
 from kvql_server.engines.base import SYSTEM_NAMESPACE, members_storage
-from kvql_server.model import statement_lines
+from kvql_server.model import commit_statement_format
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.undoing.catalog import definitions, sequences
 from kvql_server.statements.undoing.catalog.catalogs import Id, open_table
@@ -182,10 +182,10 @@ class PartUndo:
 
     def _definers_of(self, names: set[str]) -> set[int]:
         """Return the commits that may have changed the definitions with these names."""
-        wanted = {*names, statement_lines.UNNAMED}
+        wanted = {*names, commit_statement_format.UNNAMED}
         found = set()
         for revision, lines in self.commits.definers.items():
-            if any(not line.names or wanted.intersection(line.names) for line in statement_lines.parsed(lines)):
+            if any(not line.names or wanted.intersection(line.names) for line in commit_statement_format.parsed(lines)):
                 found.add(revision)
         return found
 

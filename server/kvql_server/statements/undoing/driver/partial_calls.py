@@ -10,7 +10,7 @@ from typing import Final
 from kvql.errors import DOUBT, Reason
 from kvql.language.names import counted
 from kvql.result import Notice
-from kvql_server.model.statement_lines import call_of
+from kvql_server.model.commit_statement_format import call_of
 from kvql_server.statements.timeline.calls import commits_of
 from kvql_server.statements.timeline.sight import Sight
 from kvql_server.statements.timeline.undone import Replay

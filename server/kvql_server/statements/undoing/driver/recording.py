@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from kvql_server.engines.base import Delete, Put
-from kvql_server.model import facts
-from kvql_server.model.facts import ALL_FIELDS, NO_FIELDS, Remainders
+from kvql_server.model import write_metadata
+from kvql_server.model.write_metadata import ALL_FIELDS, NO_FIELDS, Remainders
 from kvql_server.request.work import Work
 from kvql_server.sql.history.undo_records import UndoRecord
 from kvql_server.statements.undoing.driver.commits import Commits
@@ -130,7 +130,9 @@ class Unreverted:
                     remainders = _remainders(changes, rows[key])
                     self.add_commits(storage, remainders)
                     # an earlier undo in the transaction may have left other changes
-                    others = {one: left for one, left in facts.remainders(write.facts).items() if one not in chosen}
+                    others = {
+                        one: left for one, left in write_metadata.remainders(write.facts).items() if one not in chosen
+                    }
                     _set_remainders(writes, write, others | remainders)
                 else:  # a deleted row has no facts that could name what stays
                     if (reopened := self._reopened.get((storage, key))) is not None:
@@ -152,7 +154,7 @@ class Unreverted:
             spans = self._rows.get(storage, {}).get(key, [])
             if isinstance(write, Put):
                 if states := self._revived.get(row) or _new_states(self._reopened[row], spans):
-                    _set_remainders(writes, write, facts.remainders(write.facts) | states)
+                    _set_remainders(writes, write, write_metadata.remainders(write.facts) | states)
                     record.reopened.update(states)
             elif row in self._revived and (write is not None or row in self._still_deleted):
                 # a deleted row has no facts
@@ -194,7 +196,7 @@ def overlap(first: Collection[str], second: Collection[str]) -> bool:
 
 
 def _set_remainders(writes: WriteSet, write: Put, remainders: Remainders) -> None:
-    text = facts.with_remainders(write.facts, remainders)
+    text = write_metadata.with_remainders(write.facts, remainders)
     writes.add(replace(write, facts=text), len(text))
 
 

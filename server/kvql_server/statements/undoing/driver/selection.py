@@ -21,7 +21,7 @@ from kvql.values import quote
 from kvql_server.catalog.auth import Subject
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Summary
 from kvql_server.engines.definitions import ERASED_KEY
-from kvql_server.model import statement_lines
+from kvql_server.model import commit_statement_format
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.origin import parts_of
@@ -259,10 +259,10 @@ class Selection:
         change. Only for administrators is it certain that the commit isn't just hidden.
         """
         lines = fullest(parts).meta.statements
-        if statement_lines.UNDO_RECORD in lines:  # the commit exists only to hold this record
+        if commit_statement_format.UNDO_RECORD in lines:  # the commit exists only to hold this record
             return False
         is_of_catalog = parts.keys() == {SYSTEM_NAMESPACE}
-        return self._user.is_admin and is_of_catalog and bool(statement_lines.parsed(lines))
+        return self._user.is_admin and is_of_catalog and bool(commit_statement_format.parsed(lines))
 
     async def _described(self, parts: _Parts) -> Commit | None:
         with suppress(Compacted):  # the commit has just left the history
@@ -301,7 +301,7 @@ class Selection:
         if match.ends_series or has_only_rows or is_retried != self._series_is_retried:
             self._end_series()
         self.chosen.add(revision)
-        self._written.update(statement_lines.storages_in(match.statements))
+        self._written.update(commit_statement_format.storages_in(match.statements))
         self._series = [self._series[0] if self._series else revision, revision]
         self._series_is_retried = is_retried
         if has_only_rows:

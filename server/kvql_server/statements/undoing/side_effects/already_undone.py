@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvql_server.engines.base import Summary
-from kvql_server.model import statement_lines
+from kvql_server.model import commit_statement_format
 from kvql_server.request.work import Work
 from kvql_server.sql.history import undo_records
 from kvql_server.sql.history.undo_records import UndoRecord
@@ -80,9 +80,9 @@ class AlreadyUndone:
         return sorted([undo for undo in undos if undo in self._is_standing], reverse=True)
 
     def _add(self, revision: int, lines: str) -> None:
-        if statement_lines.RESTORED_TO in lines and undo_records.restored_revisions(lines, self._storage):
+        if commit_statement_format.RESTORED_TO in lines and undo_records.restored_revisions(lines, self._storage):
             self.stop()
-        if self._is_stopped or statement_lines.UNDO_RECORD not in lines or revision in self:
+        if self._is_stopped or commit_statement_format.UNDO_RECORD not in lines or revision in self:
             return
         self._index.add(revision, lines)
         self._is_standing[revision] = not (self._undos_of(revision) or self._commits.is_chosen(revision))

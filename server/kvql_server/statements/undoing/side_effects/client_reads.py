@@ -6,8 +6,8 @@ from collections.abc import Collection
 from typing import Final
 
 from kvql_server.engines.base import Compacted, Summary, reads_storage
-from kvql_server.model import digests
-from kvql_server.model.facts import Path
+from kvql_server.model import read_digests
+from kvql_server.model.write_metadata import Path
 from kvql_server.sql.history import reads, retention
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.side_effects.wrong_values import WHOLE, Reading, WrongValues
@@ -50,17 +50,17 @@ class ClientReads:
     async def _judge_written(self, paths: Collection[Path], revision: int, own: Summary | None) -> Reading:
         found = await self._table.judge_written(paths, revision)
         if not found and own is not None and own.erased:  # PURGE has erased a pair that it read
-            return await self._table.judge_tokens(paths, [digests.WHOLE_TABLE], revision)
+            return await self._table.judge_tokens(paths, [read_digests.WHOLE_TABLE], revision)
         return found
 
     async def _judge_digest(self, revision: int) -> Reading:
         digest = (await self._all_digests()).get(revision)
         if digest is None:  # it wasn't stored, as for a bulk commit, or has given way to newer ones
-            return await self._table.judge_tokens(WHOLE, [digests.WHOLE_TABLE], revision)
+            return await self._table.judge_tokens(WHOLE, [read_digests.WHOLE_TABLE], revision)
         found = Reading.NO
-        for part in digests.parts_of(digest):
-            paths = reads.paths_in(part, digests.FIELD)
-            found = max(found, await self._table.judge_tokens(paths, digests.tokens_in(part), revision))
+        for part in read_digests.parts_of(digest):
+            paths = reads.paths_in(part, read_digests.FIELD)
+            found = max(found, await self._table.judge_tokens(paths, read_digests.tokens_in(part), revision))
         return found
 
     async def _all_digests(self) -> dict[int, str]:

@@ -18,7 +18,7 @@ from kvql_server.catalog.records import FOREIGN_KEY, PRIMARY_KEY
 from kvql_server.collections import layout
 from kvql_server.collections.heads import Head
 from kvql_server.engines.base import Entry, members_storage
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.sql.history.row_facts import Move
 from kvql_server.statements.undoing.catalog.catalogs import Id, Relation

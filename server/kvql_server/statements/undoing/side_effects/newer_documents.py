@@ -23,8 +23,8 @@ from kvql.language.names import counted, listed, short
 from kvql.result import Notice
 from kvql.values import Json
 from kvql_server.engines.base import Put
-from kvql_server.model.facts import Path
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
+from kvql_server.model.write_metadata import Path
 from kvql_server.statements.undoing.catalog.catalogs import Relation
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.values import cells, json_texts

@@ -12,9 +12,9 @@ from collections.abc import Collection
 from typing import Any, Final, NamedTuple
 
 from kvql_server.engines.base import Removed
-from kvql_server.model import facts
-from kvql_server.model.facts import Facts, Kind, Path
-from kvql_server.model.rules import is_head
+from kvql_server.model import write_metadata
+from kvql_server.model.validation import is_head
+from kvql_server.model.write_metadata import Facts, Kind, Path
 from kvql_server.request.work import Work
 from kvql_server.sql.history import reads
 from kvql_server.statements.undoing.side_effects.table_history import TableHistory
@@ -85,7 +85,7 @@ class Overwrites:
                 for state in piece:
                     if state.revision > since:
                         self._work.take(_WRITE_BYTES)
-                        writes.append(_write(old, state, facts.parsed(texts.get(state.revision, ""))))
+                        writes.append(_write(old, state, write_metadata.parsed(texts.get(state.revision, ""))))
                     old = None if type(state) is Removed else state
         return writes
 

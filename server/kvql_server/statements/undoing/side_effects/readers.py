@@ -25,8 +25,8 @@ from kvql_server.catalog import column_history
 from kvql_server.catalog.auth import Subject
 from kvql_server.catalog.records import SET_DEFAULT, Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Summary, members_storage
-from kvql_server.model import statement_lines
-from kvql_server.model.facts import Path
+from kvql_server.model import commit_statement_format
+from kvql_server.model.write_metadata import Path
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.scope import COLUMNS
 from kvql_server.sql.history import erased, reads
@@ -238,7 +238,7 @@ class _Search:
 
     def _add_mistake(self, revision: int, written: _Written) -> None:
         self._add_wrong(Span(revision - 1, revision), written)
-        storages = statement_lines.storages_in(next(iter(written.values())).meta.statements)
+        storages = commit_statement_format.storages_in(next(iter(written.values())).meta.statements)
         for table in self._tables if storages else ():
             if table.has_gap and table not in written and table.storage in storages:
                 table.add_to_all(WHOLE)  # its part of the commit is no longer kept

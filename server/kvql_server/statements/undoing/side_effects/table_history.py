@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from kvql_server.engines.base import Change, Removed, Summary
 from kvql_server.engines.sizes import pair_bytes
-from kvql_server.model import facts
+from kvql_server.model import write_metadata
 from kvql_server.sql.history import row_facts
 from kvql_server.sql.history.row_facts import Move
 from kvql_server.statements.undoing.driver.commits import Commits
@@ -151,7 +151,7 @@ class TableHistory:
             for one in page:
                 if one.key in self._rows:
                     self._rows[one.key].facts[one.revision] = one.text
-                if old_key := facts.earlier_key(one.text):
+                if old_key := write_metadata.earlier_key(one.text):
                     self._work.take(_STATE_BYTES + len(old_key) + len(one.key))
                     moves.append(Move(one.revision, old_key, one.key))
         self._moves = sorted(moves)

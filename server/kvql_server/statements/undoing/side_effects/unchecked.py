@@ -14,7 +14,7 @@ from kvql.errors import Reason
 from kvql.language.names import counted, listed
 from kvql.result import Notice
 from kvql_server.engines.base import Summary
-from kvql_server.model import statement_lines
+from kvql_server.model import commit_statement_format
 from kvql_server.request.origin import POSTGRES_SESSION
 from kvql_server.sql.history import reads
 from kvql_server.sql.history.recorded import statements_of
@@ -86,7 +86,7 @@ class UncheckedCommits:
 
 @lru_cache(maxsize=512)
 def _is_unchecked(lines: str) -> bool:
-    if statement_lines.TRANSACTION_LINE in lines or reads.of_client(lines):
+    if commit_statement_format.TRANSACTION_LINE in lines or reads.of_client(lines):
         return False
     # a RESTORE takes its values from the history, and an ALTER from the table itself
     writes = statements_of(lines)

@@ -17,9 +17,9 @@ from kvql_server.catalog.records import ColumnChange
 from kvql_server.collections.heads import Head
 from kvql_server.collections.layout import SEPARATOR
 from kvql_server.engines.base import Change, Compacted, members_storage
-from kvql_server.model import digests
-from kvql_server.model.facts import Path
-from kvql_server.model.rules import is_head
+from kvql_server.model import read_digests
+from kvql_server.model.validation import is_head
+from kvql_server.model.write_metadata import Path
 from kvql_server.sql.history import reads
 from kvql_server.statements.undoing.catalog.catalogs import Relation
 from kvql_server.statements.undoing.driver.commits import Commits
@@ -257,7 +257,7 @@ class WrongValues:
         """Judge one part of the read digest of a commit."""
         tokens = list(tokens)
         paths = self._with_earlier_names([*paths, (reads.EXISTENCE,)])
-        is_erased = revision < self.erased_until and digests.WHOLE_TABLE in tokens
+        is_erased = revision < self.erased_until and read_digests.WHOLE_TABLE in tokens
         found = Reading.POSSIBLE if is_erased else Reading.NO
         if not await self._has_wrong(paths, revision):
             return found
@@ -268,7 +268,7 @@ class WrongValues:
         if (reads.OMITTED,) in paths and not reads.overlap(paths, self._in_expected):
             return found  # a query can't have missed a row that shouldn't exist
         for token in tokens:
-            length = digests.prefix_length(token)
+            length = read_digests.prefix_length(token)
             if length is None:
                 for key in await self._keys_with(token, None):
                     found = max(found, await self._judge_key(paths, key, revision))
@@ -345,7 +345,7 @@ class WrongValues:
         count, index = self._by_token.get(length) or (0, {})
         async for piece in self._work.pieces(self._keys[count:]):
             for key in piece:
-                own = digests.key_token(key) if length is None else digests.prefix_token(key[:length])
+                own = read_digests.key_token(key) if length is None else read_digests.prefix_token(key[:length])
                 index.setdefault(own, []).append(key)
         self._by_token[length] = len(self._keys), index
         return index.get(token, [])

@@ -19,7 +19,7 @@ from kvql.values.sql_types import named
 from kvql_server.catalog.column_history import Layouts
 from kvql_server.catalog.records import Field, Namespace
 from kvql_server.engines.base import Entry
-from kvql_server.model.facts import Path
+from kvql_server.model.write_metadata import Path
 from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.fields import kvql
 from kvql_server.sql.expressions.library.assigning import is_assignable

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from kvql_server.model.facts import Kind, Path
+from kvql_server.model.write_metadata import Kind, Path
 from kvql_server.statements.undoing.values import cells, counters
 from kvql_server.statements.undoing.values.pair_history import PairHistory
 from kvql_server.statements.undoing.values.trails import Episode, Statements, Undone

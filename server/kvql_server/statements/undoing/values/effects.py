@@ -12,8 +12,8 @@ from decimal import Decimal
 from typing import Any, NamedTuple
 
 from kvql_server.engines.base import Pause
-from kvql_server.model.facts import Facts, Kind, Path
 from kvql_server.model.sameness import is_same_value
+from kvql_server.model.write_metadata import Facts, Kind, Path
 from kvql_server.statements.undoing.values import cells, counters, rounding
 from kvql_server.statements.undoing.values.trails import Episode, Undone
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from kvql_server.catalog.records import NAMESPACE, Namespace, decode_entry
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Removed
-from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.statements.undoing.catalog import labels
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id
 from kvql_server.statements.undoing.driver.commits import Commits

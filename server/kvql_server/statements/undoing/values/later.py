@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import Any
 
 from kvql_server.engines.base import Entry, WholeEntry
-from kvql_server.model.facts import ROUNDED, Kind, Path
 from kvql_server.model.sameness import is_same_value
+from kvql_server.model.write_metadata import ROUNDED, Kind, Path
 from kvql_server.statements.undoing.findings import Findings
 from kvql_server.statements.undoing.values import cells, counters, effects, removals, rounding
 from kvql_server.statements.undoing.values.counter_history import CounterHistory

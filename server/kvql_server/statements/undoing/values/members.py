@@ -22,7 +22,7 @@ from kvql_server.collections.member_pairs import PAGE
 from kvql_server.collections.restoring import returned_notice
 from kvql_server.engines.base import MEMBERS, Entry, members_storage
 from kvql_server.model.redis_texts import bytes_of_field, field_of
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog.catalogs import Relation

@@ -17,8 +17,8 @@ from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from kvql_server.engines.base import Entry
-from kvql_server.model.facts import Facts, Kind, Path
 from kvql_server.model.sameness import is_same_value
+from kvql_server.model.write_metadata import Facts, Kind, Path
 from kvql_server.statements.undoing.values import cells, effects, removals
 from kvql_server.statements.undoing.values.effects import Effect, Touch
 from kvql_server.statements.undoing.values.merge_rules import Rules

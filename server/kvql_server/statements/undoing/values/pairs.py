@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from kvql_server.engines.base import Entry, WholeEntry
-from kvql_server.model.facts import ALL_FIELDS
 from kvql_server.model.sameness import is_same_value
+from kvql_server.model.write_metadata import ALL_FIELDS
 from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.values import cells, counters, removals, review
 from kvql_server.statements.undoing.values.later import Later

@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 from kvql_server.engines.base import Pause
-from kvql_server.model.facts import Kind, Path
 from kvql_server.model.sameness import is_same_value
+from kvql_server.model.write_metadata import Kind, Path
 from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog import tables
 from kvql_server.statements.undoing.catalog.catalogs import Sides

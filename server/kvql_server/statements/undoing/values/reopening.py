@@ -25,10 +25,10 @@ from typing import Final, NamedTuple
 from kvql_server.collections import layout
 from kvql_server.collections.heads import Head
 from kvql_server.engines.base import Entry, Put, Summary, WholeEntry, members_storage
-from kvql_server.model import facts
-from kvql_server.model.facts import ALL_FIELDS, Remainders
-from kvql_server.model.rules import is_head
+from kvql_server.model import write_metadata
 from kvql_server.model.sameness import is_same_value
+from kvql_server.model.validation import is_head
+from kvql_server.model.write_metadata import ALL_FIELDS, Remainders
 from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog.catalogs import Relation
 from kvql_server.statements.undoing.driver.commits import Commits
@@ -437,7 +437,11 @@ class Reopener:
             return {}
         write = await lasting_write(self._commits.transaction, trail.storage, trail.key)
         if isinstance(write, Put):
-            return {revision: left for revision, left in facts.remainders(write.facts).items() if revision in others}
+            return {
+                revision: left
+                for revision, left in write_metadata.remainders(write.facts).items()
+                if revision in others
+            }
         changes = others.intersection([step.revision for step in trail.history])
         skipped = undo.record.skipped.get(trail.storage, set())
         if write is not None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from kvql_server.engines.base import Entry
-from kvql_server.model.facts import Kind, Path
+from kvql_server.model.write_metadata import Kind, Path
 from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog.catalogs import Sides
 from kvql_server.statements.undoing.findings import Action, Evidence

@@ -13,7 +13,7 @@ from typing import Any
 
 from kvql.language.dialects import POSTGRES
 from kvql.values.sql_types import named
-from kvql_server.model.facts import ROUNDED
+from kvql_server.model.write_metadata import ROUNDED
 from kvql_server.sql.expressions.cast_rules import Cast
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE

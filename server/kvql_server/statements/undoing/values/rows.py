@@ -16,9 +16,9 @@ from kvql.values.json_text import length_of
 from kvql_server.catalog import column_history
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Change, Entry
-from kvql_server.model import rules
-from kvql_server.model.facts import Kind
+from kvql_server.model import validation
 from kvql_server.model.sameness import is_same_value
+from kvql_server.model.write_metadata import Kind
 from kvql_server.request.key_rule import rule_of
 from kvql_server.request.value_rule import value_rule
 from kvql_server.request.work import PIECE_ROWS
@@ -591,7 +591,7 @@ class PairUndo:
         for states in page:
             key, before, after, now = states
             is_collection = self._collections is not None and any(
-                one and rules.is_head(one.value) for one in states[1:]
+                one and validation.is_head(one.value) for one in states[1:]
             )
             if is_collection or key in excepted or (after and after.revision) != (now and now.revision):
                 others.append(states)

@@ -14,9 +14,9 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from kvql_server.collections.layout import SEPARATOR
 from kvql_server.engines.base import Change, Entry, Page, Removed, members_storage
 from kvql_server.engines.sizes import pair_bytes
-from kvql_server.model.facts import ALL_EXCEPT, ALL_FIELDS, Path, is_within
-from kvql_server.model.rules import is_head
 from kvql_server.model.sameness import is_same_value
+from kvql_server.model.validation import is_head
+from kvql_server.model.write_metadata import ALL_EXCEPT, ALL_FIELDS, Path, is_within
 from kvql_server.sql.history import undo_records
 from kvql_server.sql.history.reads import CONSTRAINED, MEMBERS, VALUE, of_commit, overlap
 from kvql_server.sql.history.recorded import statements_of, writes_to

@@ -20,8 +20,8 @@ from kvql_server.catalog.column_history import Layouts
 from kvql_server.catalog.records import CHECK, Field, Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.engines.row_layouts import UNCOMMITTED
-from kvql_server.model.facts import Facts, Kind, Path
 from kvql_server.model.sameness import is_same_value
+from kvql_server.model.write_metadata import Facts, Kind, Path
 from kvql_server.sql.history.likeness import Likeness
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.constraints import declared

@@ -27,9 +27,9 @@ from kvql_server.collections.rows import MemberEntry, document_of, fields_of
 from kvql_server.collections.sets import Set
 from kvql_server.collections.sorted_sets import SortedSet
 from kvql_server.engines.base import Page
-from kvql_server.model import rules
-from kvql_server.model.facts import Path
+from kvql_server.model import validation
 from kvql_server.model.redis_texts import bytes_of, value_of
+from kvql_server.model.write_metadata import Path
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.fields import json_in
 from kvql_server.sql.expressions.trees import Node
@@ -55,8 +55,8 @@ def string_of(value: Any, kind: str) -> bytes:
         raise errors.error(
             errors.INVALID, f"a {NOUNS[kind]} cannot contain NULL", hint="to store NULL members, use a list"
         )
-    if rules.is_head(value):
-        raise rules.head_error()
+    if validation.is_head(value):
+        raise validation.head_error()
     return bytes_of(value)
 
 

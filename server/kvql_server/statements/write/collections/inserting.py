@@ -24,8 +24,8 @@ from kvql_server.collections.rows import fields_of, stream_id
 from kvql_server.collections.sets import Set
 from kvql_server.collections.sorted_sets import SortedSet
 from kvql_server.collections.streams import Stream
-from kvql_server.model import rules
-from kvql_server.model.statement_lines import ANY_MEMBERS, OWN_KEYS, read_line
+from kvql_server.model import validation
+from kvql_server.model.commit_statement_format import ANY_MEMBERS, OWN_KEYS, read_line
 from kvql_server.request.context import Call
 from kvql_server.request.memory import Memory
 from kvql_server.request.pages import Pages, pages_of
@@ -69,7 +69,7 @@ async def insert(transaction: Transaction, call: Call) -> Result:
             errors.NOT_SUPPORTED, message, hint="existing members are updated automatically with the new score or value"
         )
     if command.ttl_ms:
-        rules.check_ttl(command.ttl_ms)
+        validation.check_ttl(command.ttl_ms)
     namespace = call.namespace(command.namespace)
     _, is_new = await call.access.writable(transaction, call.principal, namespace)
     if is_new:
@@ -220,7 +220,7 @@ class _Writer:
 
 def _kind(row: _Row, present: Any) -> str:
     """Return the kind that a row names, or else that of the key. A new key is a list, or with a score a sorted set."""
-    if row.type is None and rules.is_head(present):
+    if row.type is None and validation.is_head(present):
         return Head.of(present).kind
     if row.type is None and row.score is not None:
         return ZSET

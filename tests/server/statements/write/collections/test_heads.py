@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from kvql_server.collections.heads import Head
 from kvql_server.engines.foreign.redis import texts
-from kvql_server.model.rules import is_head
+from kvql_server.model.validation import is_head
 
 import kvql
 from kvql.values import Json

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from kvql_server.model import rules
+from kvql_server.model import validation
 
 from kvql.protocol.codec import encode_values
 from kvql.v1 import kvql_pb2 as pb
@@ -148,7 +148,7 @@ def test_malformed_writes(admin: Wire) -> None:
     assert admin.refusal(pb.Request(namespace="shop")).sqlstate == "0A000"
 
 
-@pytest.mark.parametrize("ttl_ms", [-1, -(2**63), rules.TTL_MS_MAX + 1, 2**63 - 1])
+@pytest.mark.parametrize("ttl_ms", [-1, -(2**63), validation.TTL_MS_MAX + 1, 2**63 - 1])
 def test_times_to_live(admin: Wire, ttl_ms: int) -> None:
     admin.execute(put([("here", 1)]))
     for command in (
@@ -194,11 +194,14 @@ def test_a_namespace_for_words_refuses_other_values(admin: Wire) -> None:
 
 @pytest.mark.parametrize("key", BAD_KEYS.values(), ids=BAD_KEYS)
 def test_the_bulk_check_agrees_with_the_single_one(key: str) -> None:
-    assert not rules.keys_are_valid([key])
-    assert not rules.keys_are_valid(["a", key, "b"])
-    assert rules.key_error(key, 1, rules.KeyRule()) is not None
-    assert rules.keys_are_valid(GOOD_KEYS)
-    assert all(rules.keys_are_valid([good]) and rules.key_error(good, 1, rules.KeyRule()) is None for good in GOOD_KEYS)
+    assert not validation.keys_are_valid([key])
+    assert not validation.keys_are_valid(["a", key, "b"])
+    assert validation.key_error(key, 1, validation.KeyRule()) is not None
+    assert validation.keys_are_valid(GOOD_KEYS)
+    assert all(
+        validation.keys_are_valid([good]) and validation.key_error(good, 1, validation.KeyRule()) is None
+        for good in GOOD_KEYS
+    )
 
 
 def test_the_default_time_to_live_of_a_namespace(admin: Wire) -> None:

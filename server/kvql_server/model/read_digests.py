@@ -1,4 +1,5 @@
-"""The text of a read digest: what one transaction has read in one namespace (``docs/internals/format/log.md``).
+"""Define the format of a *read digest*, which records what one transaction has read in one namespace
+(``docs/internals/format/log.md``).
 
 A digest has no keys and no values. It consists of *parts*, separated by tabs. Each part lists the fields that were
 read, and then a *token* for each place where they were read::

@@ -1,4 +1,4 @@
-"""Say which keys of a namespace a user may read and write.
+"""Describe the key ranges of a namespace that a user may read and write.
 
 Rights can be limited to keys with a prefix. ``Transaction`` gets the ``Reach`` of a user from ``auth`` and applies it
 to all reads and writes, so no statement can forget it.

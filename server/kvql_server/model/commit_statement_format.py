@@ -1,4 +1,4 @@
-"""The form in which a commit keeps its statements (``docs/internals/format/log.md``).
+"""Define the format in which a commit records its statements (``docs/internals/format/log.md``).
 
 Each statement is a line, which begins with a line feed. It has the namespaces that the statement names, then its text,
 with a tab after each. The names decide who may read the text. The *facts* of the statement come last: signs for what it
@@ -71,7 +71,7 @@ AS_OF: Final = ":"
 RETURNS_OWN: Final = "^"
 """The client has got this path of the pairs that its transaction then wrote."""
 HAS_DIGEST: Final = "&"
-"""A whole word: the client has read other pairs of the table, which a digest describes (``model.digests``)."""
+"""A whole word: the client has read other pairs of the table, which a digest describes (``model.read_digests``)."""
 BY_KEY: Final = "/"
 """A whole word: the WHERE of the write on this line tests the key, so it may have searched only some rows."""
 IN_TRANSACTION: Final = "["
