@@ -30,6 +30,7 @@ _MOVED = {
     b"from kvql_server.model.rules import": b"from kvql_server.model.validation import",
     b"hashtable.sharing.writers.": b"hashtable.multiprocess.writers.",
     b"kvql_server.frontends.local.write_turn.": b"kvql_server.frontends.local.single_writer_lock.",
+    b"kvql_server.request.work.": b"kvql_server.request.running_request.",
     b"local import write_turn": b"local import single_writer_lock as write_turn",
 }
 """The private names that the release's tests use, and where they are now."""

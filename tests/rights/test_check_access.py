@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from kvql_server.executor import step
-from kvql_server.request import work
+from kvql_server.request import running_request
 
 from kvql import Error, parse
 from kvql.compiler import compile_statement
@@ -106,7 +106,7 @@ def test_a_query_ends_without_its_right_on_a_view(
     shop: tuple[TimedStore, Session], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store, ann = shop
-    monkeypatch.setattr(work, "CHECK_S", 0)
+    monkeypatch.setattr(running_request, "CHECK_S", 0)
     request = compile_statement(parse("SELECT * FROM of_free, generate_series(1, 100000)")[0])
     result = step(store.executor.execute(request, ann.lane, ann.principal, store.executor.work()))
     store("REVOKE WRITE ON NAMESPACE of_free FROM ann")

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from kvql_server.executor import Pages, Work, step
-from kvql_server.request.work import CHECK_S
+from kvql_server.request.running_request import CHECK_S
 from kvql_server.statements.watching import watcher
 from kvql_server.statements.watching.watcher import Watching
 
@@ -83,7 +83,9 @@ def ann(store: TimedStore, taken: str) -> Session:
     "SELECT * FROM shop AS OF TIMESTAMP now()",
 ))  # fmt: skip
 def test_rows_that_are_still_read(store: TimedStore, taken: str, query: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvql_server.request.work.CHECK_S", 0)  # do not wait half a second between two checks
+    monkeypatch.setattr(
+        "kvql_server.request.running_request.CHECK_S", 0
+    )  # do not wait half a second between two checks
     session = ann(store, taken)
     request = compile_statement(parse(query)[0])
     result = step(store.executor.execute(request, session.lane, session.principal, store.executor.work()))
@@ -184,7 +186,7 @@ class Interrupted(Work):
 ))  # fmt: skip
 def test_a_statement_that_still_runs(store: TimedStore, taken: str, text: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
-        "kvql_server.request.work.CHECK_S", 0
+        "kvql_server.request.running_request.CHECK_S", 0
     )  # do not wait until the statement has already run for half a second
     then = store.revision
     store("USE shop; UPDATE k2 7; UPDATE k3 8")

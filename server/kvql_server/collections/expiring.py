@@ -20,7 +20,7 @@ from kvql_server.engines.admin_interface import file_reading
 from kvql_server.engines.base import Engine, Pause, Snapshot, StoreFull, Unchanged, members_storage
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model.validation import is_head
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.transaction import Transaction
 
 EVICTED: Final = 0

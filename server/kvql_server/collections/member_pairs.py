@@ -12,7 +12,7 @@ from kvql_server.engines.base import NO_SHIELD, Delete, Entry, Order, Page, Put,
 from kvql_server.engines.direct_reads import Direct
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.sizes import entries_bytes, run_bytes, value_bytes
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.key_pages import FEW_KEYS
 from kvql_server.transaction.short import ShortTransaction

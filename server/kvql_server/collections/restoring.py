@@ -14,7 +14,7 @@ from kvql_server.collections.member_pairs import MemberPairs
 from kvql_server.engines.base import Compacted, Snapshot
 from kvql_server.model.sameness import is_same_value
 from kvql_server.model.validation import is_head
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.transaction import Transaction
 
 _JOBS: Final = (layout.ITEM, layout.ELEMENT, layout.SCORE)

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Work(Protocol):
-    """The request that waits for a build. See ``request.work``."""
+    """The request that waits for a build. See ``request.running_request``."""
 
     async def turn(self) -> None: ...
 

@@ -39,8 +39,8 @@ from kvql.support.stepping import step
 from kvql_server.executor.executor import Executor
 from kvql_server.executor.handlers import Steps
 from kvql_server.request.errors import engine_error
-from kvql_server.request.lane import Lane
 from kvql_server.request.pages import Pages
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
+from kvql_server.request.session_state import Lane
 
 __all__ = ["Executor", "Lane", "Pages", "Steps", "Work", "engine_error", "step"]

@@ -33,9 +33,9 @@ from kvql_server.model import validation
 from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.errors import engine_error, memory_error
-from kvql_server.request.lane import Lane
+from kvql_server.request.running_request import Work
+from kvql_server.request.session_state import Lane
 from kvql_server.request.sessions import Sessions
-from kvql_server.request.work import Work
 from kvql_server.sql.context import SqlContext, sql_context
 from kvql_server.sql.costing import uses_only
 from kvql_server.sql.history import retention

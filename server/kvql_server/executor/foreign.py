@@ -19,8 +19,8 @@ from kvql_server.engines import base
 from kvql_server.engines.foreign import ForeignStore
 from kvql_server.executor.executor import Executor
 from kvql_server.executor.handlers import Steps
-from kvql_server.request.lane import Lane
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
+from kvql_server.request.session_state import Lane
 
 _REQUEST: Final = {
     "id",

@@ -234,7 +234,7 @@ async def _through_views(statement: Statement, transaction: Transaction, call: C
     except Error as e:
         if more or "written_view" not in e.facts:
             raise
-    if on_demand.contents.writes_members(call.request):
+    if on_demand.feature_detection.writes_members(call.request):
         raise errors.error(
             errors.WRONG_OBJECT, "MEMBERS OF cannot be used with a view", hint="specify a namespace after MEMBERS OF"
         )
@@ -242,7 +242,7 @@ async def _through_views(statement: Statement, transaction: Transaction, call: C
 
 
 def _defining(statement: Statement, transaction: Transaction, call: Call) -> Awaitable[Result]:
-    if not call.lane.path.temporary and not on_demand.contents.names_an_enum(call.request):
+    if not call.lane.path.temporary and not on_demand.feature_detection.names_an_enum(call.request):
         return statement(transaction, call)
     return on_demand.schema_hooks.define(statement, transaction, call)
 
@@ -254,7 +254,7 @@ def _with_effects(
     if any(query.HasField("write") for query in call.request.queries):
         statement = partial(on_demand.in_with.run, _plain)
         more = {}
-    if more or not on_demand.contents.may_change_sequences(call.request, command):
+    if more or not on_demand.feature_detection.may_change_sequences(call.request, command):
         return statement(transaction, call, **more)
     return on_demand.sequences.run(statement, transaction, call)
 

@@ -19,10 +19,10 @@ from kvql_server.executor.limits.commit_admission import Admission
 from kvql_server.executor.statement_metrics import Meter
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.idempotency import Remembered
-from kvql_server.request.lane import Lane
 from kvql_server.request.locks import LockTable
+from kvql_server.request.running_request import Work
+from kvql_server.request.session_state import Lane
 from kvql_server.request.sessions import Sessions
-from kvql_server.request.work import Work
 from kvql_server.system.clock import Clock
 from kvql_server.system.settings import Settings
 

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from kvql_server.executor.transactions import autocommit as autocommit
     from kvql_server.executor.transactions import control as control
     from kvql_server.executor.transactions import in_explicit_transaction as in_explicit_transaction
-    from kvql_server.request import contents as contents
+    from kvql_server.request import feature_detection as feature_detection
     from kvql_server.request import idempotency as idempotency
     from kvql_server.request import lock_modes as lock_modes
     from kvql_server.request import time_slices as time_slices
@@ -89,7 +89,7 @@ PACKAGES: Final = {
     "taking": "kvql_server.executor.commands",
     "control": "kvql_server.executor.transactions",
     "autocommit_writes": "kvql_server.executor.prepared",
-    "contents": "kvql_server.request",
+    "feature_detection": "kvql_server.request",
     "idempotency": "kvql_server.request",
     "lock_modes": "kvql_server.request",
     "time_slices": "kvql_server.request",

@@ -23,8 +23,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Catalog
 from kvql_server.engines.peers import PeerEngine
 from kvql_server.request.context import Call
-from kvql_server.request.lane import Lane
-from kvql_server.request.work import Freshness
+from kvql_server.request.running_request import Freshness
+from kvql_server.request.session_state import Lane
 from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library import functions

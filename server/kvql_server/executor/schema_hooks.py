@@ -11,8 +11,8 @@ from kvql.result import Notice, Result
 from kvql_server.catalog import schemas
 from kvql_server.catalog.records import NAMESPACE
 from kvql_server.executor.limits.growth import Growth
-from kvql_server.request.contents import command_of
 from kvql_server.request.context import Call, Statement
+from kvql_server.request.feature_detection import command_of
 from kvql_server.sql import resolving
 from kvql_server.statements.admin.schemas import temporary
 from kvql_server.transaction import Transaction

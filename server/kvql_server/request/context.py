@@ -19,8 +19,8 @@ from kvql_server.catalog.records import MAX_VALUE_BYTES, Namespace
 from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import PutRun, Write
 from kvql_server.model import commit_statement_format, validation
-from kvql_server.request.lane import Lane
-from kvql_server.request.work import Misspelling, Work
+from kvql_server.request.running_request import Misspelling, Work
+from kvql_server.request.session_state import Lane
 from kvql_server.system.clock import Clock
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction

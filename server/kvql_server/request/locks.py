@@ -41,9 +41,9 @@ from kvql_server.system.settings import Settings
 if TYPE_CHECKING:
     import asyncio
 
-    from kvql_server.request.lane import Lane
+    from kvql_server.request.running_request import Work
+    from kvql_server.request.session_state import Lane
     from kvql_server.request.shared_locks.coordinator import Coordinator
-    from kvql_server.request.work import Work
     from kvql_server.system.accounts import Account
 
 LOCK_BYTES: Final = 450

@@ -11,7 +11,7 @@ from kvql.errors import Error
 from kvql.result import Result
 from kvql.support.stepping import step
 from kvql_server.engines.base import EngineError
-from kvql_server.request import work
+from kvql_server.request import running_request
 from kvql_server.request.errors import engine_error, memory_error
 
 if TYPE_CHECKING:
@@ -62,7 +62,7 @@ class Pages:
     async def _next(self) -> list[tuple[Any, ...]] | None:
         try:
             page = await anext(self._pages, None)
-            if self.check is not None and time.monotonic() - self._checked_s > work.CHECK_S:
+            if self.check is not None and time.monotonic() - self._checked_s > running_request.CHECK_S:
                 await self.check()
                 self._checked_s = time.monotonic()
         except (Error, MemoryError) as raised:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from kvql_server.engines.base import PutRun, Write
     from kvql_server.request.context import Call, Statement
     from kvql_server.request.locks import Locker
-    from kvql_server.request.work import Work
+    from kvql_server.request.running_request import Work
     from kvql_server.transaction import Transaction
     from kvql_server.transaction.interfaces import Permit, SharedSnapshot
     from kvql_server.transaction.write_set import WriteSet

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Final
 
 from kvql.errors import Error
 from kvql_server.catalog.auth import Principal, Subject
-from kvql_server.request.lane import Lane
+from kvql_server.request.running_request import Work
 from kvql_server.request.search_path import SearchPath, TemporarySchemas
-from kvql_server.request.work import Work
+from kvql_server.request.session_state import Lane
 from kvql_server.system.accounts import Account, Pace, row_limits
 from kvql_server.system.figures import Figures
 

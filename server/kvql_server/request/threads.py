@@ -16,7 +16,7 @@ from concurrent import futures  # ``ThreadPoolExecutor`` cannot be imported whil
 from typing import TYPE_CHECKING, Final, TypeVar
 
 if TYPE_CHECKING:
-    from kvql_server.request.work import Work
+    from kvql_server.request.running_request import Work
 
 T = TypeVar("T")
 

@@ -16,7 +16,7 @@ from kvql.values import Json
 from kvql_server.engines import peers
 from kvql_server.engines.base import Page, PartialEntry
 from kvql_server.request.context import Call
-from kvql_server.request.work import SEARCH_COST, Work
+from kvql_server.request.running_request import SEARCH_COST, Work
 
 T = TypeVar("T")
 

@@ -15,7 +15,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values.enum_types import EnumType, enum_in
 from kvql.values.sql_types import ENUM_KEY
 from kvql_server.catalog.records import FORMULA, Index, Namespace, View, formula_in
-from kvql_server.request.contents import messages_in
+from kvql_server.request.feature_detection import messages_in
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.trees import CASTS
 

@@ -30,8 +30,8 @@ from kvql.values.enum_types import enum_in
 from kvql.values.sql_types import ENUM_KEY, SQL_TYPES, named
 from kvql_server.catalog import schemas
 from kvql_server.catalog.auth import Subject, is_of_catalog, rights_on
-from kvql_server.request.contents import messages_in
 from kvql_server.request.context import Call
+from kvql_server.request.feature_detection import messages_in
 from kvql_server.request.search_path import NO_SESSION, OWN_SCHEMA, USUAL
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
 from kvql_server.sql.expressions.trees import CASTS, without_casts

@@ -18,7 +18,7 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.model import validation
 from kvql_server.model.validation import KeyRule
-from kvql_server.request import expiry
+from kvql_server.request import expiry_column
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import check_keys, padded, rule_of
 from kvql_server.statements.returned_pairs import ReturnedPairs
@@ -105,7 +105,7 @@ async def _read(
 
 
 def columns_of(call: Call) -> tuple[ResultColumn, ...]:
-    return (*KEY_VALUE, expiry.COLUMN) if call.request.tell_expiry else KEY_VALUE
+    return (*KEY_VALUE, expiry_column.COLUMN) if call.request.tell_expiry else KEY_VALUE
 
 
 def returned_fields(call: Call) -> str:

@@ -17,7 +17,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Snapshot
 from kvql_server.engines.sizes import value_bytes
 from kvql_server.request.context import Call
 from kvql_server.request.pages import Pages
-from kvql_server.request.work import PIECE_ROWS
+from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.key_pages import PAGE_BYTES
 from kvql_server.transaction.write_set import Mark

@@ -21,7 +21,7 @@ from kvql_server.catalog.records import NAMESPACE, SCHEMA, SEQUENCES, TYPE, Name
 from kvql_server.engines import base, opening
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.executor import Executor, Lane
-from kvql_server.request.contents import messages_in
+from kvql_server.request.feature_detection import messages_in
 from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.trees import without_casts

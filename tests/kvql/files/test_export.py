@@ -468,7 +468,7 @@ def test_a_long_export_is_one_snapshot(
 ) -> None:
     client.run("ALTER NAMESPACE source SET (history = '0s')")
     fill(client, list(range(9000)))
-    monkeypatch.setattr("kvql_server.request.work.time", clock := Clock())
+    monkeypatch.setattr("kvql_server.request.running_request.time", clock := Clock())
     with client.sibling() as other:
 
         def slowly() -> None:
@@ -496,7 +496,7 @@ def test_other_queries_keep_the_timeout(
     client: Client, monkeypatch: pytest.MonkeyPatch, query: str, exports: bool
 ) -> None:
     fill(client, list(range(9000)))
-    monkeypatch.setattr("kvql_server.request.work.time", clock := Clock())
+    monkeypatch.setattr("kvql_server.request.running_request.time", clock := Clock())
     client.exports = exports
     with pytest.raises(Error, match="statement timeout"):
         for _ in client.run(query).rows:

@@ -2,7 +2,7 @@
 
 import pytest
 from kvql_server.catalog.auth import LOCAL
-from kvql_server.request.lane import Lane
+from kvql_server.request.session_state import Lane
 from kvql_server.sql.context import WritesInWith, sql_context
 from kvql_server.sql.expressions.constants import Constants
 

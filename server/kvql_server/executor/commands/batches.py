@@ -22,7 +22,7 @@ from kvql_server.request import idempotency
 from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
 from kvql_server.request.idempotency import BatchStep, Key, Overtaken
-from kvql_server.request.work import Changed
+from kvql_server.request.running_request import Changed
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.statements.write.batches import Batches

@@ -20,8 +20,8 @@ from kvql_server.engines.base import Entry, members_storage
 from kvql_server.executor import lifecycle, on_demand
 from kvql_server.executor.change_counts import are_tables
 from kvql_server.executor.handlers import HANDLERS, NO_NEEDS
-from kvql_server.request.contents import command_of, writes_members
 from kvql_server.request.context import Call, Statement
+from kvql_server.request.feature_detection import command_of, writes_members
 from kvql_server.request.pages import Pages
 from kvql_server.sql.expressions import access_path
 from kvql_server.sql.expressions.access_path import FULL

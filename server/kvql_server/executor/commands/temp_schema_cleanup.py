@@ -21,9 +21,9 @@ from kvql_server.catalog.schemas import SchemaRecord
 from kvql_server.engines import admin_interface
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, StoreFull
 from kvql_server.request.context import Call
-from kvql_server.request.lane import Lane
 from kvql_server.request.lock_modes import ACCESS_SHARE, TABLE
 from kvql_server.request.search_path import SWEEP_S
+from kvql_server.request.session_state import Lane
 from kvql_server.statements.admin.schemas import temporary
 from kvql_server.transaction import Transaction
 

@@ -30,7 +30,7 @@ from kvql_server.executor.limits.space import Space
 from kvql_server.executor.locking.write_block import Hold
 from kvql_server.request.context import Call
 from kvql_server.request.errors import NotAdmitted
-from kvql_server.request.lane import Lane
+from kvql_server.request.session_state import Lane
 from kvql_server.request.sessions import Sessions
 from kvql_server.transaction.interfaces import Permit, Work
 from kvql_server.transaction.write_set import WriteSet

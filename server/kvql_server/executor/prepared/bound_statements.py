@@ -17,8 +17,8 @@ from kvql_server.executor.executor import Executor
 from kvql_server.executor.handlers import Steps
 from kvql_server.executor.prepared import cache_lookup, fast_requests
 from kvql_server.request.context import Call
-from kvql_server.request.lane import Lane
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
+from kvql_server.request.session_state import Lane
 from kvql_server.sql import resolving
 from kvql_server.statements.prepared.plan_cache import fingerprint_of
 from kvql_server.transaction import Transaction

@@ -33,7 +33,7 @@ from kvql_server.executor import on_demand
 from kvql_server.model.commit_statement_format import with_call
 from kvql_server.request.context import Call
 from kvql_server.request.errors import NotAdmitted, engine_error
-from kvql_server.request.lane import Lane
+from kvql_server.request.session_state import Lane
 from kvql_server.transaction.write_set import for_writes
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from kvql_server.executor.prepared.deferred_counters import Postponed
     from kvql_server.executor.transactions.locking_and_retry import Block
     from kvql_server.request.idempotency import Key
-    from kvql_server.request.work import Freshness
+    from kvql_server.request.running_request import Freshness
     from kvql_server.statements.prepared.plan_cache import Statement
     from kvql_server.transaction.direct import Reader
 

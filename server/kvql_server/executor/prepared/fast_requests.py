@@ -20,9 +20,9 @@ from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql_server.catalog.auth import Principal
 from kvql_server.executor.executor import Executor
 from kvql_server.request.context import Call
-from kvql_server.request.lane import Lane
+from kvql_server.request.running_request import Work
 from kvql_server.request.scheduler import TURN_S
-from kvql_server.request.work import Work
+from kvql_server.request.session_state import Lane
 from kvql_server.statements.prepared import policy
 from kvql_server.statements.prepared.plan_cache import BYTES_MAX, Statement, essence, fingerprint_of
 from kvql_server.statements.write.runs import is_run

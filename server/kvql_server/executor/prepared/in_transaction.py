@@ -25,8 +25,8 @@ from kvql_server.engines.base import NO_SHIELD, SYSTEM_NAMESPACE, Delete, Engine
 from kvql_server.engines.errors import Unusual
 from kvql_server.executor import lifecycle, on_demand
 from kvql_server.request.context import STATEMENT_TIME, Call
-from kvql_server.request.lane import Lane
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
+from kvql_server.request.session_state import Lane
 from kvql_server.statements.prepared import policy
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Reader, TransactionReader, reader_of

@@ -20,7 +20,7 @@ from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.errors import about
 from kvql_server.request.idempotency import Key, fence, refused_inside
-from kvql_server.request.lane import Lane
+from kvql_server.request.session_state import Lane
 from kvql_server.sql.history import digests, retention
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction

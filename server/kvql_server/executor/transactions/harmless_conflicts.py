@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from kvql_server.catalog.records import NAMESPACE, Index, Namespace, decode_entry
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Snapshot
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.guards import Reads
 

@@ -63,7 +63,7 @@ from kvql_server.executor.transactions import harmless_conflicts
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.locks import AskedRows, Locker
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import changed_error
 from kvql_server.transaction.guards import Parent, Reads

@@ -63,9 +63,9 @@ from kvql_server.frontends.shared.backend import unforeseen
 from kvql_server.request.binding import StatementMemo
 from kvql_server.request.origin import Origin, new_session
 from kvql_server.request.pages import pages_of
+from kvql_server.request.running_request import Changed, Freshness
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import STOPPED, OpenSession
-from kvql_server.request.work import Changed, Freshness
 from kvql_server.statements.watching.positions import Progress
 from kvql_server.statements.watching.watcher import Watching
 from kvql_server.system.accounts import IDLE_TIMEOUT, Held

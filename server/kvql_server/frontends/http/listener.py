@@ -20,7 +20,7 @@ from uvicorn.server import ServerState
 
 from kvql_server.frontends.gateway import http
 from kvql_server.frontends.shared.listener import Client, Listener
-from kvql_server.request.work import Freshness
+from kvql_server.request.running_request import Freshness
 from kvql_server.system.settings import Settings
 
 _PIPELINED_MAX: Final = 16

@@ -149,7 +149,7 @@ async def _plan(call: Call, builder: IndexBuilder) -> BuildRequest | None:
     """Return what to build. Return None if the index is small or exists, or if the statement is going to fail."""
     transaction = Transaction(call.engine, call.principal.name, tracked=False, read_only=True)
     with closing(transaction), suppress(errors.Error):
-        if call.request.resolves or call.lane.path.is_active or on_demand.contents.names_an_enum(call.request):
+        if call.request.resolves or call.lane.path.is_active or on_demand.feature_detection.names_an_enum(call.request):
             await on_demand.resolving.resolve(transaction, call)
         request = await indexes.build_request(transaction, call)
         if request is not None and builder.is_large(request.namespace):

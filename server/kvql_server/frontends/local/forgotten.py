@@ -14,7 +14,7 @@ from kvql.errors import DoubtWarning
 from kvql.support.warning import advise
 
 if TYPE_CHECKING:
-    from kvql_server.request.lane import Lane
+    from kvql_server.request.session_state import Lane
 
 
 def warn(revision: int, lanes: Iterable[tuple[Lane, str]]) -> None:

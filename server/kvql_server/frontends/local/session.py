@@ -40,8 +40,8 @@ from kvql_server.frontends.local.shared import START_NAMESPACE, Shared
 from kvql_server.frontends.local.time_slicing import LocalWork
 from kvql_server.request.errors import memory_error
 from kvql_server.request.origin import Origin
+from kvql_server.request.running_request import Changed
 from kvql_server.request.search_path import SearchPath
-from kvql_server.request.work import Changed
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
 

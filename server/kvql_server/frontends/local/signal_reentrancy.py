@@ -24,7 +24,7 @@ from kvql_server.frontends.local.time_slicing import LocalWork, may_write
 
 if TYPE_CHECKING:
     from kvql_server.frontends.local.shared import Shared
-    from kvql_server.request.lane import Lane
+    from kvql_server.request.session_state import Lane
     from kvql_server.transaction import Transaction
 
 T = TypeVar("T")

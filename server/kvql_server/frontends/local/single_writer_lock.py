@@ -19,8 +19,8 @@ from kvql_server.engines.admin_interface import Sharing
 from kvql_server.engines.store_lock import HAS_LOCK, PROCESS_BITS, new_program_id
 
 if TYPE_CHECKING:
-    from kvql_server.request.lane import Lane
-    from kvql_server.request.work import Work
+    from kvql_server.request.running_request import Work
+    from kvql_server.request.session_state import Lane
 
 HOLDER, HELD_UNTIL, NEXT, NEXT_UNTIL, LAST, POSTPONED, BUSY = range(16, 23)
 """The words of the page that ``docs/internals/format/folder.md`` describes. Times are those of ``monotonic_ns``."""

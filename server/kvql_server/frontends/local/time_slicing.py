@@ -21,7 +21,7 @@ from kvql.hosts import signals
 from kvql.protocol.commands import COMMANDS
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.frontends.local.shared import StoreLock
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 
 T = TypeVar("T")
 

@@ -13,9 +13,9 @@ from typing import Final, NamedTuple
 from kvql import errors
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call
-from kvql_server.request.lane import Lane
 from kvql_server.request.locks import Locker
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
+from kvql_server.request.session_state import Lane
 
 LOCKS_MAX: Final = 1_000
 

@@ -27,7 +27,7 @@ from kvql_server.model.permitted_key_ranges import Reach, denied
 from kvql_server.model.write_metadata import KEPT
 from kvql_server.request.context import Call, value_limit
 from kvql_server.request.key_rule import padded
-from kvql_server.request.work import SHORT_BYTES
+from kvql_server.request.running_request import SHORT_BYTES
 from kvql_server.sql.history import texts
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.write import writes

@@ -30,8 +30,8 @@ from kvql_server.model import validation
 from kvql_server.model.write_metadata import KEPT
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import padded
+from kvql_server.request.running_request import SHORT_BYTES, Work
 from kvql_server.request.scheduler import TURN_S
-from kvql_server.request.work import SHORT_BYTES, Work
 from kvql_server.sql.history import texts
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.write.admission import Admission

@@ -15,7 +15,7 @@ from kvql_server.frontends.redis.times import UNITS, expires_at
 from kvql_server.frontends.redis.values import WRONG_TYPE, bytes_of, integer_of, is_object, key_of, value_of
 from kvql_server.model.validation import is_head
 from kvql_server.model.write_metadata import ADDED, COMPUTED, KEPT
-from kvql_server.request.work import SHORT_BYTES
+from kvql_server.request.running_request import SHORT_BYTES
 from kvql_server.statements.keys import AT_ONCE_MAX
 
 _NOT_FLOAT: Final = "ERR value is not a valid float"

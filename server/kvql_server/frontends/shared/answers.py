@@ -13,7 +13,7 @@ from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.executor import Work
-from kvql_server.request.work import Changed
+from kvql_server.request.running_request import Changed
 from kvql_server.statements.watching.events import InitialPairs
 from kvql_server.statements.watching.positions import Progress
 from kvql_server.statements.watching.whole_pairs import encode_whole

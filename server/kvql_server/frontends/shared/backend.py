@@ -27,9 +27,9 @@ from kvql_server.executor import Executor, Lane, engine_error, read_lag
 from kvql_server.frontends.shared import audited
 from kvql_server.model import validation
 from kvql_server.request.errors import memory_error
+from kvql_server.request.running_request import Freshness
 from kvql_server.request.scheduler import Scheduler
 from kvql_server.request.sessions import OpenSession
-from kvql_server.request.work import Freshness
 from kvql_server.system import audit
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction

@@ -12,9 +12,9 @@ from kvql_server.catalog.throttle import host_of
 from kvql_server.executor import Steps
 from kvql_server.frontends.shared import text_statements
 from kvql_server.frontends.shared.backend import Backend
-from kvql_server.request.lane import Lane
+from kvql_server.request.running_request import Freshness, Work
+from kvql_server.request.session_state import Lane
 from kvql_server.request.sessions import STOPPED, OpenSession
-from kvql_server.request.work import Freshness, Work
 from kvql_server.system.accounts import Held
 
 

@@ -23,7 +23,7 @@ from kvql.values.sql_types import named
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Compacted, Page, Put
 from kvql_server.request.context import Call
-from kvql_server.request.work import PIECE_ROWS, Work
+from kvql_server.request.running_request import PIECE_ROWS, Work
 from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.expressions.fields import reach
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType, Origin

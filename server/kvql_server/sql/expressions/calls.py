@@ -11,7 +11,7 @@ from kvql.language.extensions import check_not_text_search
 from kvql.language.functions import takes
 from kvql.language.names import short
 from kvql.support.patterns import lazy_pattern
-from kvql_server.request.work import SEARCH_COST, Work
+from kvql_server.request.running_request import SEARCH_COST, Work
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import comparands, traps
 from kvql_server.sql.expressions.items import Item, deepest

@@ -18,7 +18,7 @@ from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Entry
 from kvql_server.model.validation import is_head
-from kvql_server.request.contents import messages_in
+from kvql_server.request.feature_detection import messages_in
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.trees import CASTS, Node, Slot, walk
 

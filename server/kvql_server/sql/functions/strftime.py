@@ -12,7 +12,7 @@ from kvql.result import Notice
 from kvql.values import Json, Type, display, parse_timestamp, zones
 from kvql.values.texts import shorten
 from kvql.values.times import is_infinite
-from kvql_server.request.work import check_deadline
+from kvql_server.request.running_request import check_deadline
 from kvql_server.sql.expressions import calls, file_times, traps
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define

@@ -33,7 +33,7 @@ from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model.permitted_key_ranges import Reach
 from kvql_server.request import time_slices
 from kvql_server.request.context import SUBQUERIES_MAX, Call
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import costs, count_steps
 from kvql_server.sql.expressions import Builder, Scope

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Page, Removed
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.misspelt_names import ANY, mentions
 
 _OF_DELETIONS: Final = frozenset({"event", "revision", "updated_at", "updated_by", "comment"})

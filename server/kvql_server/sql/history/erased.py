@@ -7,7 +7,7 @@ from typing import Final
 from kvql.language.names import counted
 from kvql.result import Notice
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Removed
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.transaction import Transaction
 
 LAST_PURGE: Final = "purged"

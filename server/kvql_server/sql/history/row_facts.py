@@ -14,7 +14,7 @@ from kvql.values import Json
 from kvql_server.engines.base import Entry, RowFacts, Snapshot
 from kvql_server.model import write_metadata
 from kvql_server.model.write_metadata import Facts, Kind, Path
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.history.recorded import Recorded, unchecked_casts, writes_to
 
 _LOOK_UPS_MAX: Final = 8

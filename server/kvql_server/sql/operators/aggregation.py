@@ -12,7 +12,7 @@ from kvql.errors import Error
 from kvql.support.records import NamedTuple
 from kvql_server.engines.peers import Summary
 from kvql_server.request.memory import Memory, Overflow
-from kvql_server.request.work import PIECE_ROWS
+from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.accumulators import Accumulator
 from kvql_server.sql.expressions.library.lengths import total_length

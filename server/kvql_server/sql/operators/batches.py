@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from kvql.values import Type
 from kvql_server.request.memory import weight
-from kvql_server.request.work import PIECE_ROWS, Work
+from kvql_server.request.running_request import PIECE_ROWS, Work
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.runtime import length_of
 from kvql_server.sql.expressions.trees import Slot

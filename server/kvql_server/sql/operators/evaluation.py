@@ -12,7 +12,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Page
 from kvql_server.request import time_slices
 from kvql_server.request.memory import WIDE_CELLS, row_bytes_max, weight
-from kvql_server.request.work import PIECE_ROWS
+from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.sql.expressions import Item, binder
 from kvql_server.sql.expressions.generated import cells, counted
 from kvql_server.sql.expressions.library.readings import Quoted

@@ -23,8 +23,8 @@ from kvql.values import Type, type_of
 from kvql.values.limits import KEY_BYTES_MAX
 from kvql_server.catalog.records import Index
 from kvql_server.request.memory import Memory, Overflow
+from kvql_server.request.running_request import PIECE_ROWS, Work
 from kvql_server.request.time_slices import SEARCHED_BYTES
-from kvql_server.request.work import PIECE_ROWS, Work
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.readings import time_in

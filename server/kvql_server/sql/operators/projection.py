@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from kvql_server.request import time_slices
-from kvql_server.request.work import SEARCH_COST
+from kvql_server.request.running_request import SEARCH_COST
 from kvql_server.sql.expressions import Item
 from kvql_server.sql.expressions.generated import row_cells
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, NULL_TYPE

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from kvql.values import Json
 from kvql.values.intervals import SplitInterval, interval_with
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.operators.base import Batches, Operator, columnar
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.vectors.base import Vector

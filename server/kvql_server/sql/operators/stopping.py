@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql.support.records import NamedTuple
 from kvql_server.catalog.records import Index
 from kvql_server.engines.index_entries import Search
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Batches, Operator
 from kvql_server.sql.operators.batches import Batch

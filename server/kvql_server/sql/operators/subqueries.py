@@ -17,7 +17,7 @@ from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql.values.intervals import SplitInterval
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.operand_types import TRUTH_TYPE
 from kvql_server.sql.expressions.subquery_results import Failure, Members

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from kvql.protocol.inputs import Input
     from kvql_server.catalog.cache_read_tracking import Marks
     from kvql_server.engines.column_cache.frame import Frame, View
-    from kvql_server.request.work import Work
+    from kvql_server.request.running_request import Work
     from kvql_server.transaction.read_digest import Returned
 
 GUARDED_MAX: Final = 10_000

@@ -11,7 +11,7 @@ from kvql.errors import Error
 from kvql.support.records import NamedTuple
 from kvql.values import zones
 from kvql_server.request.memory import Memory, weight
-from kvql_server.request.work import PIECE_ROWS
+from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.sql.expressions.library import functions, operators
 from kvql_server.sql.expressions.library.ordering import Descending, order_key
 from kvql_server.sql.expressions.library.readings import time_in

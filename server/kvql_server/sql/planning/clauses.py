@@ -17,7 +17,7 @@ from kvql.result import Notice, WarningNotice
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import INTEGER_MAX
-from kvql_server.request import expiry
+from kvql_server.request import expiry_column
 from kvql_server.sql.costing import count_steps, expressions_of, starts, total_steps, uses
 from kvql_server.sql.expressions import encoding, whole_rows
 from kvql_server.sql.expressions.binder import preview
@@ -151,9 +151,13 @@ class ClauseBinder:
         """The fields in ORDER BY that have the name of a result column."""
         with self._types_if_needed(query):
             self._aliases = self._bind_items()
-        if query.tells_expiry and _is_plain(command, query) and expiry.is_missing([name for name, _ in self._items]):
-            column = self._binder.bind(encoding.column(expiry.PARTS), 0, self._names)
-            self._items.append((expiry.COLUMN.name, column))
+        if (
+            query.tells_expiry
+            and _is_plain(command, query)
+            and expiry_column.is_missing([name for name, _ in self._items])
+        ):
+            column = self._binder.bind(encoding.column(expiry_column.PARTS), 0, self._names)
+            self._items.append((expiry_column.COLUMN.name, column))
 
     def _note_join_word(self, word: str) -> None:
         """Point out that ``a ANTI JOIN b`` is an inner join, in which ``a`` has the alias ANTI."""

@@ -306,10 +306,10 @@ def _view(record: Namespace, commands: list[pb.SelectCommand], sights: dict[int,
 
 async def _add_inputs(call: Call, queries: dict[int, Query]) -> None:
     from kvql.protocol.inputs import LENT
-    from kvql_server.request import inputs
+    from kvql_server.request import uploaded_rows
     from kvql_server.sql.operators.inputs import column_types
 
-    await inputs.receive(call)
+    await uploaded_rows.receive(call)
     lent = [LENT.get(given.token) if call.principal.local else None for given in call.statement.inputs]
     as_pairs = {one.message.namespace: one for one in lent if one is not None}
     types: dict[str, dict[tuple[str, ...], OperandType]] = {}
@@ -320,7 +320,7 @@ async def _add_inputs(call: Call, queries: dict[int, Query]) -> None:
     for index, query in queries.items():
         await call.work.turn()
         own = {at: one.query for at, one in enumerate(query.sources) if one.kind == pb.Source.INPUT}
-        queries[index] = query._replace(inputs={at: (inputs.of(call, n), lent[n]) for at, n in own.items()})
+        queries[index] = query._replace(inputs={at: (uploaded_rows.of(call, n), lent[n]) for at, n in own.items()})
         for table in query.tables.values():
             if isinstance(table, Table):
                 table.lent = as_pairs.get(table.namespace)

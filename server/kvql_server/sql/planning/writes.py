@@ -19,7 +19,7 @@ from kvql.language.full_names import own_name
 from kvql.language.names import part, short, sql_name, sql_table
 from kvql.protocol import codec
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.request import expiry
+from kvql_server.request import expiry_column
 from kvql_server.request.errors import about
 from kvql_server.sql.costing import count_steps, starts, steps_of, uses, uses_only
 from kvql_server.sql.expressions.decoding import is_default, lone
@@ -352,8 +352,8 @@ class WriteBinder:
             except Error as e:
                 raise blamed(e, star) from None
         tells_expiry = self._query.tells_expiry and not self.context.describes
-        if tells_expiry and expiry.is_missing([name for name, _ in items]):
-            items.append((expiry.COLUMN.name, own.column(expiry.PARTS, expiry.PARTS)))
+        if tells_expiry and expiry_column.is_missing([name for name, _ in items]):
+            items.append((expiry_column.COLUMN.name, own.column(expiry_column.PARTS, expiry_column.PARTS)))
         self._bound.results.update([node for _, node in items])
         return Returned(old, new, items)
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from kvql_server.catalog.records import Index
 from kvql_server.engines.index_entries import END, PART, Found, Search
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions import index_terms
 from kvql_server.sql.expressions.library.surprises import AFTER_DIGITS, NUMBER, NUMERIC_STRING, kind_of
 from kvql_server.sql.reading.index_choice import Lookup

@@ -9,7 +9,7 @@ from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
 from kvql_server.request.memory import Memory
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 
 Rows: TypeAlias = list[Any]
 Stream: TypeAlias = AsyncIterator[Rows]

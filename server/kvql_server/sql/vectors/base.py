@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from kvql_server.request.work import Work
+    from kvql_server.request.running_request import Work
 
 
 class Vector(Sequence[Any]):

@@ -14,7 +14,7 @@ from kvql_server.engines.column_cache.frame import as_array
 from kvql_server.engines.column_cache.growing import Array, Growing
 from kvql_server.request import time_slices
 from kvql_server.request.memory import weight
-from kvql_server.request.work import PIECE_ROWS, Work
+from kvql_server.request.running_request import PIECE_ROWS, Work
 from kvql_server.sql.expressions import Builder, Item, Scope
 from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.metering import BATCH_BYTES, Meter, may_be_long

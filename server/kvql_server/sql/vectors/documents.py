@@ -22,7 +22,7 @@ from kvql_server.engines.column_cache.growing import Array, Growing
 from kvql_server.engines.column_cache.json_splitting import NO_PIECE, inside, items_in
 from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.engines.row_layouts import Conversion
-from kvql_server.request.work import PIECE_ROWS, Work
+from kvql_server.request.running_request import PIECE_ROWS, Work
 from kvql_server.sql.expressions import runtime
 from kvql_server.sql.expressions.execution import execute
 from kvql_server.sql.expressions.library import arrays

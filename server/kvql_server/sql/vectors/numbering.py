@@ -11,7 +11,7 @@ import numpy as np
 
 from kvql_server.engines.column_cache.growing import Array, Growing
 from kvql_server.request.memory import weight
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.dictionary import NULL, STEP, TRUTH, Dictionary, Translation

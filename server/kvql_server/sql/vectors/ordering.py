@@ -10,7 +10,7 @@ import numpy as np
 
 from kvql.values.times import EPOCH
 from kvql_server.engines.column_cache.growing import Array
-from kvql_server.request.work import PIECE_ROWS, Work
+from kvql_server.request.running_request import PIECE_ROWS, Work
 from kvql_server.sql.expressions.library.ordering import order_key
 from kvql_server.sql.reading.sorted_rows import in_order
 from kvql_server.sql.vectors.base import Constant, Vector

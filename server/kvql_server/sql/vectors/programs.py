@@ -15,7 +15,7 @@ from kvql.language.dialects import Dialect
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, sql_types, to_micros, type_of
 from kvql.values.json_text import JSON_NULL
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions import Builder, Item, branches, comparands, doubts, untyped, values
 from kvql_server.sql.expressions.items import EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD
 from kvql_server.sql.expressions.library import arrays, casts, functions, json_scalars, twins

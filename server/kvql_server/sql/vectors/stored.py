@@ -24,7 +24,7 @@ from kvql_server.engines.column_cache.segments import Segment
 from kvql_server.engines.column_cache.stored_frame import StoredFrame
 from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.engines.row_layouts import Conversion
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.vectors import decoding
 from kvql_server.sql.vectors.base import Constant, Vector
 from kvql_server.sql.vectors.concatenation import GrowingVector, leader, recoded

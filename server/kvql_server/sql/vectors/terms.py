@@ -19,7 +19,7 @@ import numpy as np
 
 from kvql.values.json_text import JSON_NULL, STORED_NULL
 from kvql_server.engines.column_cache.growing import Array
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions import summary_fields
 from kvql_server.sql.expressions.fields import LOOKS_MAX
 from kvql_server.sql.expressions.library.arrays import POSITION

@@ -12,7 +12,7 @@ from typing import Any, Final
 import numpy as np
 
 from kvql_server.engines.column_cache.growing import Array, Growing
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.library.surprises import NUMBER, NUMERIC_STRING, OPPOSITE, kind_of, kinds_in
 from kvql_server.sql.expressions.subquery_results import Members
 from kvql_server.sql.vectors import kinds

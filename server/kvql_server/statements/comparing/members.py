@@ -9,7 +9,7 @@ from kvql.values.differences import is_identical, named_member
 from kvql_server.collections.heads import LIST
 from kvql_server.engines.base import Page
 from kvql_server.request.memory import Memory, weight
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.access_path import point
 from kvql_server.sql.operators.member_tables import MemberTable
 from kvql_server.statements.comparing.pairs import side_by_side

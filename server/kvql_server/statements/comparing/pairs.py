@@ -10,7 +10,7 @@ from kvql.values.differences import ABSENT, is_identical
 from kvql_server.engines.base import Page, Snapshot
 from kvql_server.model.validation import is_head
 from kvql_server.request.memory import Memory
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.access_path import Path, point
 from kvql_server.sql.operators.tables import Table
 from kvql_server.transaction import Transaction

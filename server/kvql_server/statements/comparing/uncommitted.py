@@ -11,7 +11,7 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.collections.rows import key_in
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, members_storage
 from kvql_server.request.context import Call
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.history import as_of
 from kvql_server.sql.operators.tables import GUARDED_MAX, Table
 from kvql_server.statements.comparing import definitions

@@ -34,8 +34,8 @@ from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
 from kvql_server.request.context import Call
-from kvql_server.request.lane import Lane
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
+from kvql_server.request.session_state import Lane
 from kvql_server.sql.context import sql_context
 from kvql_server.statements.prepared import policy
 from kvql_server.transaction import Transaction

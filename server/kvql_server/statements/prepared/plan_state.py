@@ -27,9 +27,9 @@ from google.protobuf.message import Message
 from kvql.language.dialects import Dialect
 from kvql.values import Json
 from kvql_server.engines.index_entries import Search
-from kvql_server.request.lane import Lane
 from kvql_server.request.memory import Memory
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
+from kvql_server.request.session_state import Lane
 from kvql_server.sql.expressions import Builder
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.expressions.constants import Constants

@@ -20,8 +20,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType, named
 from kvql_server.request import time_slices
-from kvql_server.request.contents import command_of
 from kvql_server.request.context import Call
+from kvql_server.request.feature_detection import command_of
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import steps_of, total_steps
 from kvql_server.sql.describing import Column, Description

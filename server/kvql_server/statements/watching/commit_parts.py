@@ -7,7 +7,7 @@ from collections.abc import AsyncIterable, AsyncIterator
 
 from kvql_server.collections.layout import SEPARATOR
 from kvql_server.engines.base import Change, Commit
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.history.commits import Commits
 from kvql_server.statements.watching import events
 from kvql_server.statements.watching.events import CommitChange

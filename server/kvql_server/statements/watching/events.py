@@ -23,9 +23,9 @@ from kvql_server.collections.heads import marked_summary, summary
 from kvql_server.engines.base import Change, Commit, Page, WholeEntry
 from kvql_server.engines.sizes import run_bytes
 from kvql_server.model.permitted_key_ranges import Keys, Reach
-from kvql_server.request import expiry, time_slices
+from kvql_server.request import expiry_column, time_slices
 from kvql_server.request.context import Call
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql import expressions
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Builder, Scope
@@ -40,12 +40,12 @@ COLUMNS: Final = (
     ResultColumn("event", Type.TEXT), ResultColumn("revision", Type.INTEGER), ResultColumn("key", Type.TEXT),
     ResultColumn("old_value"), ResultColumn("value"), ResultColumn("by", Type.TEXT),
 )  # fmt: skip
-EXPIRING: Final = (*COLUMNS, expiry.COLUMN)
+EXPIRING: Final = (*COLUMNS, expiry_column.COLUMN)
 """The columns of an event if the client has also asked for the expiry times of pairs."""
 WHOLE: Final = (
     *COLUMNS, ResultColumn("key.revision", Type.INTEGER), ResultColumn("key.version", Type.INTEGER),
     ResultColumn("key.created_at", Type.TIMESTAMP), ResultColumn("key.updated_at", Type.TIMESTAMP),
-    ResultColumn("key.updated_by", Type.TEXT), ResultColumn("key.comment", Type.TEXT), expiry.COLUMN,
+    ResultColumn("key.updated_by", Type.TEXT), ResultColumn("key.comment", Type.TEXT), expiry_column.COLUMN,
 )  # fmt: skip
 """The columns of an event if the client has asked for whole pairs. In a row, a single item stands for all columns after
 the usual ones: the entry of the pair. The module ``whole_pairs`` encodes it."""

@@ -33,7 +33,7 @@ from kvql_server.transaction import Transaction
 if TYPE_CHECKING:
     from kvql.result import Result
     from kvql_server.request.context import Call
-    from kvql_server.request.work import Work
+    from kvql_server.request.running_request import Work
 
 T = TypeVar("T")
 KEYS_MAX: Final = 1_024

@@ -21,7 +21,7 @@ from kvql_server.engines.sizes import PAIR_BYTES, entries_bytes, run_bytes
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import rule_of
-from kvql_server.request.work import PIECE_ROWS
+from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.planning.names import Pairs

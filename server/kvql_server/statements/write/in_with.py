@@ -18,8 +18,8 @@ from kvql.values import Type
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Field, Namespace
 from kvql_server.engines.base import members_storage
-from kvql_server.request.contents import command_of
 from kvql_server.request.context import Call
+from kvql_server.request.feature_detection import command_of
 from kvql_server.request.pages import pages_of
 from kvql_server.sql.context import ReturnedRows, WritesInWith, sql_context
 from kvql_server.sql.costing import expressions_of

@@ -25,8 +25,8 @@ from kvql_server.model import common_errors
 from kvql_server.request.context import Call
 from kvql_server.request.memory import Memory, Unwritten, weight
 from kvql_server.request.pages import Pages, pages_of
+from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.request.time_slices import aside
-from kvql_server.request.work import PIECE_ROWS
 from kvql_server.sql import expressions
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import costs, count_steps, expressions_of, uses

@@ -32,7 +32,7 @@ from kvql_server.model.validation import is_head
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import check_keys, padded
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql import expressions
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import Builder, Scope

@@ -11,7 +11,7 @@ from kvql.protocol.codec import encode_rows
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 from kvql_server.engines.base import Entry
 from kvql_server.request.memory import Memory, weight
-from kvql_server.request.work import PIECE_ROWS
+from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Item
 from kvql_server.sql.expressions.library.types import class_of

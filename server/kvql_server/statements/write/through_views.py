@@ -30,8 +30,8 @@ from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Namespace
-from kvql_server.request.contents import command_of, may_change_sequences
 from kvql_server.request.context import Call, Statement
+from kvql_server.request.feature_detection import command_of, may_change_sequences
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.definitions import updatable
 from kvql_server.sql.definitions.updatable import TARGET

@@ -20,8 +20,8 @@ from kvql.protocol.codec import decode_values, encode_values
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import literal
 from kvql_server.catalog.records import Namespace
-from kvql_server.request.contents import command_of, messages_in
 from kvql_server.request.context import Call
+from kvql_server.request.feature_detection import command_of, messages_in
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.definitions.printing import Printer

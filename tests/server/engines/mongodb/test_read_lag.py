@@ -18,7 +18,7 @@ import pytest
 import redis
 from kvql_server.engines import opening
 from kvql_server.executor import read_lag
-from kvql_server.request.work import Freshness
+from kvql_server.request.running_request import Freshness
 from kvql_server.system.clock import SystemClock
 
 import kvql

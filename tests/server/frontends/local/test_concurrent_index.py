@@ -24,7 +24,7 @@ from kvql_server.engines.hashtable.lsm.index_build import Pass
 from kvql_server.engines.hashtable.maintenance import indexes
 from kvql_server.engines.hashtable.multiprocess import following
 from kvql_server.frontends.local.single_writer_lock import WriteTurn
-from kvql_server.request import work
+from kvql_server.request import running_request
 from kvql_server.tools.commands import verify
 
 import kvql
@@ -497,7 +497,7 @@ def test_writing_the_index_does_not_count_toward_the_timeout(folder, monkeypatch
         clock.ahead_s += 1000
         yield from write(self)
 
-    monkeypatch.setattr(work, "time", clock)
+    monkeypatch.setattr(running_request, "time", clock)
     monkeypatch.setattr(Pass, "write", write_slowly)
     with kvql.connect(folder, autocommit=True, timeout=100) as con:
         con.execute(PLAIN)

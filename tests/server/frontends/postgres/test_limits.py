@@ -9,7 +9,7 @@ import psycopg
 import pytest
 import redis
 from kvql_server.request import lock_modes, locks
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.system import statement_totals
 from kvql_server.system.figures import Figures
 

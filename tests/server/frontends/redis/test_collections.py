@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from kvql_server.frontends.redis import algebra, sorted_sets
 from kvql_server.frontends.redis.commands import COMMANDS
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 
 from tests.server.frontends.redis import generated
 from tests.server.frontends.redis.wire import Door, request

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from unittest.mock import Mock
 
 import pytest
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.library import match
 from kvql_server.sql.functions import percent_formats, regexps, strftime
 

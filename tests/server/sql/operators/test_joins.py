@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from kvql_server.executor import Pages, step
-from kvql_server.request import work
+from kvql_server.request import running_request
 from kvql_server.request.context import SOURCES_MAX
 from kvql_server.sql.operators import tables
 
@@ -93,7 +93,7 @@ def test_rows_that_are_read_later_do_not_show_later_writes() -> None:
 
 
 def test_a_right_on_a_joined_namespace_that_is_taken_away(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(work, "CHECK_S", 0)
+    monkeypatch.setattr(running_request, "CHECK_S", 0)
     store = TimedStore("memory", Path())
     ann = store.session(add_user(store.engine, "ann"))
     store("USE users; PUT a 1; INSERT INTO orders VALUES ('o1', 'a')")

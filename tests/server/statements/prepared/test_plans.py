@@ -14,7 +14,7 @@ from kvql_server.catalog.auth import LOCAL, Principal
 from kvql_server.engines.entries import Entry
 from kvql_server.executor import Lane, step
 from kvql_server.request.context import Call
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.operators import stopping, tables
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.planning import implied, queries

@@ -15,7 +15,7 @@ from kvql import errors
 from kvql.support.packages import install_hint
 from kvql_server.catalog.auth import Principal
 from kvql_server.frontends.redis.scripts.process import Process, lupa_folder
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.system.accounts import Account, Held
 from kvql_server.system.settings import MEBIBYTE, Settings
 

@@ -24,7 +24,7 @@ from kvql.errors import Error
 from kvql.hosts import process
 from kvql.support.patterns import lazy_pattern
 from kvql_server.model import validation
-from kvql_server.request.work import check_deadline
+from kvql_server.request.running_request import check_deadline
 
 _MEMORY_MAX: Final = 1024 * 1024
 """The maximum memory, in bytes, that the library RE2 may use for one regular expression."""

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from functools import cached_property, lru_cache
 from typing import Any, Final
 
-from kvql_server.request.work import check_deadline
+from kvql_server.request.running_request import check_deadline
 from kvql_server.sql.expressions.library.match import SEARCHES_S, Regex, compiled_regex, too_costly
 from kvql_server.sql.expressions.library.pattern_trees import EMPTY, Kind, Node, Parser, repetition, sequence
 from kvql_server.sql.expressions.library.patterns import for_re2

@@ -17,7 +17,7 @@ from kvql.node import Node, changed
 from kvql.values import Json
 from kvql.values.texts import shorten
 from kvql_server.engines.base import Page
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions import access_path
 from kvql_server.sql.expressions.fields import (
     EACH,

@@ -14,7 +14,7 @@ import numpy as np
 from kvql.values.intervals import DAY
 from kvql_server.engines.column_cache.growing import Array, Growing
 from kvql_server.request.memory import Memory
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.library.accumulators import Accumulator, Truth
 from kvql_server.sql.expressions.library.lengths import total_length
 from kvql_server.sql.expressions.library.statistics import Covariance, Discrete, Spread

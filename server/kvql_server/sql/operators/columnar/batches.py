@@ -9,7 +9,7 @@ from kvql_server.engines.column_cache import frame
 from kvql_server.engines.column_cache.frame import View, as_array
 from kvql_server.engines.column_cache.stored_frame import StoredFrame
 from kvql_server.request.memory import Memory
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators import batches
 from kvql_server.sql.operators.base import Batches, Operator

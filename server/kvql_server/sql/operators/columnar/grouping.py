@@ -8,7 +8,7 @@ from typing import Any, Final
 import numpy as np
 
 from kvql_server.engines.column_cache.growing import Array, Growing
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Batches, Operator

@@ -13,7 +13,7 @@ from kvql.files.pages import Numbers, Texts, field_value
 from kvql.protocol.inputs import Piece
 from kvql_server.engines.column_cache import json_splitting
 from kvql_server.engines.column_cache.growing import Array
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.inputs import entries_of, keys_of

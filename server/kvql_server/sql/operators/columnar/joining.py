@@ -11,7 +11,7 @@ import numpy as np
 from kvql.errors import Error
 from kvql_server.engines.column_cache import frame
 from kvql_server.engines.column_cache.growing import Array, Growing
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.library import arrays
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Batches, Operator

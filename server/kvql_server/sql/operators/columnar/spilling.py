@@ -10,7 +10,7 @@ import numpy as np
 from kvql.values import Json
 from kvql_server.engines.column_cache.growing import Array
 from kvql_server.request.memory import weight
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.vectors.base import Constant, Vector

@@ -14,7 +14,7 @@ from kvql.errors import Error
 from kvql.values.intervals import MICROSECOND
 from kvql_server.engines.column_cache import frame as frame_module
 from kvql_server.engines.column_cache.growing import Array
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.accumulators import Extreme
 from kvql_server.sql.expressions.trees import Slot

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeAlias
 
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.vectors.kinds import Mask, Plain
 
 Answer: TypeAlias = "tuple[Plain, Mask] | None"

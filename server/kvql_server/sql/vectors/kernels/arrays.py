@@ -11,7 +11,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.engines.column_cache.frame import as_array
 from kvql_server.engines.column_cache.growing import Array
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.vectors import decoding
 from kvql_server.sql.vectors.base import Constant

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 import numpy as np
 
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions import comparands
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import functions

@@ -14,7 +14,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.intervals import DAY
 from kvql.values.sql_types import SqlType
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.items import EVERY, INSENSITIVE, NEGATED
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.readings import Quoted, time_in

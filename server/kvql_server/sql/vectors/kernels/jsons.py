@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.library import json_scalars
 from kvql_server.sql.vectors.kernels import Answer, Kernel
 from kvql_server.sql.vectors.kinds import NUMBER, Typed

@@ -17,7 +17,7 @@ from kvql.values.enum_types import EnumType
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field, Namespace
 from kvql_server.engines.base import Entry
-from kvql_server.request.contents import messages_in
+from kvql_server.request.feature_detection import messages_in
 from kvql_server.sql import enum_uses
 from kvql_server.sql.expressions import Scope, encoding
 from kvql_server.sql.expressions.decoding import decoded, nodes_of

@@ -20,7 +20,7 @@ from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Change, Removed,
 from kvql_server.engines.definitions import ERASED_KEY
 from kvql_server.model import commit_statement_format
 from kvql_server.request.context import Call
-from kvql_server.request.work import PIECE_ROWS
+from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.sql.history import erased, retention
 from kvql_server.statements.timeline.undone import Reverted
 from kvql_server.statements.undoing.catalog import catalogs

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Snapshot, Summary
 from kvql_server.model import commit_statement_format
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.history import row_facts, undo_records
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.sql.history.undo_records import UndoRecord

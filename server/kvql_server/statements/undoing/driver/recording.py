@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from kvql_server.engines.base import Delete, Put
 from kvql_server.model import write_metadata
 from kvql_server.model.write_metadata import ALL_FIELDS, NO_FIELDS, Remainders
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.history.undo_records import UndoRecord
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.values.trails import Episode, Trails

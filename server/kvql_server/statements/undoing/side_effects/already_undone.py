@@ -11,7 +11,7 @@ from typing import Final
 
 from kvql_server.engines.base import Summary
 from kvql_server.model import commit_statement_format
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.history import undo_records
 from kvql_server.sql.history.undo_records import UndoRecord
 from kvql_server.statements.undoing.driver.commits import Commits

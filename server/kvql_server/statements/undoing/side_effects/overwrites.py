@@ -15,7 +15,7 @@ from kvql_server.engines.base import Removed
 from kvql_server.model import write_metadata
 from kvql_server.model.validation import is_head
 from kvql_server.model.write_metadata import Facts, Kind, Path
-from kvql_server.request.work import Work
+from kvql_server.request.running_request import Work
 from kvql_server.sql.history import reads
 from kvql_server.statements.undoing.side_effects.table_history import TableHistory
 from kvql_server.statements.undoing.values import cells

@@ -20,8 +20,8 @@ from kvql_server.model import validation
 from kvql_server.model.sameness import is_same_value
 from kvql_server.model.write_metadata import Kind
 from kvql_server.request.key_rule import rule_of
+from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.request.value_rule import value_rule
-from kvql_server.request.work import PIECE_ROWS
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.jobs import RevivedJobs
 from kvql_server.statements.undoing import findings

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.origin import Origin
+from kvql_server.request.running_request import Work
 from kvql_server.request.search_path import NO_SESSION, SearchPath
-from kvql_server.request.work import Work
 from kvql_server.system.accounts import Account
 from kvql_server.transaction import Transaction
 

@@ -1,4 +1,4 @@
-"""Look through the fields of a request for things that need extra steps, without decoding its expressions."""
+"""Detect the features of a request that need extra steps, without decoding its expressions."""
 
 from __future__ import annotations
 

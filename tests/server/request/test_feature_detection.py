@@ -1,7 +1,7 @@
 """The executor chooses extra steps by the fields of a request, and not by texts that happen to stand in it."""
 
 import pytest
-from kvql_server.request.contents import may_change_sequences, names_an_enum
+from kvql_server.request.feature_detection import may_change_sequences, names_an_enum
 
 import kvql
 from kvql.compiler import compile_statement
