@@ -12,9 +12,9 @@ from kvql_server.executor import read_lag
 from kvql_server.executor.handlers import Steps
 from kvql_server.executor.transactions import groups
 from kvql_server.request.context import Call
+from kvql_server.request.distributed_locks.coordinator import Coordinator
+from kvql_server.request.distributed_locks.publisher import lease_ended
 from kvql_server.request.lock_modes import SESSION_EXCLUSIVE, SESSION_SHARE
-from kvql_server.request.shared_locks.coordinator import Coordinator
-from kvql_server.request.shared_locks.publisher import lease_ended
 from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.expressions.decoding import nodes_with
 

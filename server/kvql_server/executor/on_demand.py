@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from kvql_server.request import idempotency as idempotency
     from kvql_server.request import lock_modes as lock_modes
     from kvql_server.request import time_slices as time_slices
-    from kvql_server.request.shared_locks import coordinator as coordinator
+    from kvql_server.request.distributed_locks import coordinator as coordinator
     from kvql_server.sql import describing as describing
     from kvql_server.sql import resolving as resolving
     from kvql_server.sql import session_settings as session_settings
@@ -93,7 +93,7 @@ PACKAGES: Final = {
     "idempotency": "kvql_server.request",
     "lock_modes": "kvql_server.request",
     "time_slices": "kvql_server.request",
-    "coordinator": "kvql_server.request.shared_locks",
+    "coordinator": "kvql_server.request.distributed_locks",
     "describing": "kvql_server.sql",
     "read_lag": "kvql_server.executor",
     "resolving": "kvql_server.sql",

@@ -8,7 +8,7 @@ A *firm* lock lasts until it is released. Any other is *advice*: a waiter passes
 A waiter sleeps until the lock changes, until it is cancelled, or until one of its times is over. Only the first ones
 in a queue also wake when the holder of advice may have become idle.
 
-If other servers use the store, ``shared_locks`` shows their firm locks here, and ours there.
+If other servers use the store, ``distributed_locks`` shows their firm locks here, and ours there.
 
 Use the table only in the event loop.
 """
@@ -41,9 +41,9 @@ from kvql_server.system.settings import Settings
 if TYPE_CHECKING:
     import asyncio
 
+    from kvql_server.request.distributed_locks.coordinator import Coordinator
     from kvql_server.request.running_request import Work
     from kvql_server.request.session_state import Lane
-    from kvql_server.request.shared_locks.coordinator import Coordinator
     from kvql_server.system.accounts import Account
 
 LOCK_BYTES: Final = 450

@@ -24,7 +24,7 @@ from kvql_server.engines.index_entries import Definition
 from kvql_server.engines.mongodb import address, initial_load
 from kvql_server.engines.mongodb.database import patiently
 from kvql_server.engines.mongodb.log import SKEW_US
-from kvql_server.request.shared_locks.records import PREFIX as LOCKS
+from kvql_server.request.distributed_locks.records import PREFIX as LOCKS
 from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import MONGODB

@@ -28,11 +28,11 @@ from kvql_server.engines import base
 from kvql_server.engines.peers import Alone, PeerEngine
 from kvql_server.executor.handlers import Steps
 from kvql_server.request.context import Call
+from kvql_server.request.distributed_locks.records import PREFIX as LOCKS
 from kvql_server.request.errors import engine_error
 from kvql_server.request.idempotency import final
 from kvql_server.request.running_request import Work
 from kvql_server.request.session_state import Lane
-from kvql_server.request.shared_locks.records import PREFIX as LOCKS
 
 if TYPE_CHECKING:
     from kvql_server.executor.interface import StatementRunner

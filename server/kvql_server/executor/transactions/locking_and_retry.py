@@ -11,8 +11,8 @@ If two transactions write one row, the second one takes these steps:
 2. The statement's guards no longer hold, so it is undone. ``transaction.snapshots`` takes a newer snapshot, and it runs
    again.
 3. In a folder, ``frontends.local.single_writer_lock`` lets the second transaction wait before its first write instead.
-4. With MongoDB, ``request.shared_locks`` commits explicit locks as *claims*, and shows those of other servers in the
-   same table.
+4. With MongoDB, ``request.distributed_locks`` commits explicit locks as *claims*, and shows those of other servers in
+   the same table.
 
 A serializable transaction moves to a newer snapshot after a lock, or if a write finds its rows outdated. It can do so
 only while all its earlier reads still hold, and no cursor is open. So ``SET n = n + 1`` succeeds after a wait, but a

@@ -1,4 +1,4 @@
-"""Show the locks and waits of other servers in the lock table of this one."""
+"""Mirror the locks and waits of other servers in this server's lock table."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Collection
 from typing import NamedTuple
 
+from kvql_server.request.distributed_locks.records import Lock, Record, lease_of
 from kvql_server.request.lock_modes import ADVISORY, ALL_ROWS, COUNT, ROW, TABLE
 from kvql_server.request.locks import Locker, LockTable, Wait
-from kvql_server.request.shared_locks.records import Lock, Record, lease_of
 
 
 class RemoteLocker(Locker):

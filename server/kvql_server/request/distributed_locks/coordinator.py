@@ -17,11 +17,11 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put, Write
 from kvql_server.engines.peers import PeerEngine
 from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request import lock_modes as modes
+from kvql_server.request.distributed_locks.mirror import Mirror, RemoteLocker
+from kvql_server.request.distributed_locks.publisher import CLAIM_BYTES, Claim, Publisher
+from kvql_server.request.distributed_locks.records import PREFIX, Lock, Record, decode, lease_of
 from kvql_server.request.locks import Locker, LockTable, Wait
 from kvql_server.request.running_request import Work
-from kvql_server.request.shared_locks.mirror import Mirror, RemoteLocker
-from kvql_server.request.shared_locks.publisher import CLAIM_BYTES, Claim, Publisher
-from kvql_server.request.shared_locks.records import PREFIX, Lock, Record, decode, lease_of
 from kvql_server.system.clock import Clock
 
 _LOOK_S: Final = 0.05

@@ -10,9 +10,9 @@ from kvql import errors
 from kvql_server.engines import base
 from kvql_server.engines.base import ANY_REVISION, SYSTEM_NAMESPACE, Delete, Guard, Put, Unchanged, Write
 from kvql_server.engines.peers import PeerEngine
+from kvql_server.request.distributed_locks.records import PREFIX, Lock, Record, encode
 from kvql_server.request.errors import engine_error
 from kvql_server.request.locks import Locker, Wait
-from kvql_server.request.shared_locks.records import PREFIX, Lock, Record, encode
 from kvql_server.system.clock import Clock
 
 LEASE_US: Final = 15_000_000
