@@ -152,7 +152,7 @@ def _implied(call: Call, needs: Needs, record: Namespace) -> list[Needs]:
         reads = _reads(call, query, query.select)
         if needs.is_source:
             return reads
-        from kvql_server.sql.definitions.updatable import source_of
+        from kvql_server.sql.ddl_printing.updatable import source_of
 
         source = source_of(record.view)
         written = needs._replace(namespace=source, keys=(), creates=False)
@@ -217,7 +217,7 @@ async def _row(
 
 def _passes_view(statement: pb.Request, record: Namespace | None) -> bool:
     """Return whether a statement writes to the table behind a view."""
-    from kvql_server.sql.definitions.updatable import obstacle
+    from kvql_server.sql.ddl_printing.updatable import obstacle
 
     is_write = properties_of(statement).passes_views or statement.HasField("writing_select")
     return is_write and record is not None and record.view is not None and not obstacle(record.view)

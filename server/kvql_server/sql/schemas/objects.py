@@ -34,8 +34,8 @@ from kvql_server.catalog.records import (
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Engine
 from kvql_server.request.context import Call
 from kvql_server.request.sessions import Sessions
-from kvql_server.sql.definitions.printing import Printer
-from kvql_server.sql.definitions.spelling import QUALIFIED, Spelling
+from kvql_server.sql.ddl_printing.name_qualification import QUALIFIED, Spelling
+from kvql_server.sql.ddl_printing.printing import Printer
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.partial import column_of
 from kvql_server.sql.operators.listings import Listing
@@ -314,7 +314,7 @@ class Schema:
         """Return the columns that a write to a table or view can set, or None if not even DELETE works."""
         if table.kind == TABLE:
             return {field.name for field in self.columns(table)}
-        from kvql_server.sql.definitions import updatable
+        from kvql_server.sql.ddl_printing import updatable
 
         return updatable.writable_columns(
             table.full_name, lambda name: self.tables[name].record if name in self.tables else None

@@ -10,7 +10,7 @@ from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog import records
 from kvql_server.catalog.records import ALWAYS, BY_DEFAULT, CHECK, PRIMARY_KEY, Role, User
 from kvql_server.catalog.schemas import OF_CATALOG
-from kvql_server.sql.definitions.printing import has_sequence_default
+from kvql_server.sql.ddl_printing.printing import has_sequence_default
 from kvql_server.sql.schemas import access_lists, methods
 from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.schemas.objects import (

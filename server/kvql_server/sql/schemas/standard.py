@@ -10,7 +10,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values.enum_types import enum_in
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import CHECK, UNIQUE, Sequence
-from kvql_server.sql.definitions.creation import Creation
+from kvql_server.sql.ddl_printing.creation import Creation
 from kvql_server.sql.expressions.decoding import decoded, nodes_with
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.schemas.objects import (

@@ -1,7 +1,8 @@
-"""Carry out DESCRIBE, SHOW CREATE TABLE and SHOW TABLES. ``sql.definitions`` prints the texts.
+"""Carry out DESCRIBE, SHOW CREATE TABLE and SHOW TABLES. ``sql.ddl_printing`` prints the texts.
 
 Clients up to 0.7 copy a table by taking the rows of DESCRIBE apart with patterns, so keep the form of those rows. Newer
-clients use SHOW CREATE TABLE, so a new kind of part belongs in ``sql.definitions.creation`` and ``parts``.
+clients use SHOW CREATE TABLE, so a new kind of part belongs in ``sql.ddl_printing.creation`` and
+``statements_for_copy``.
 """
 
 from __future__ import annotations
@@ -26,10 +27,10 @@ from kvql_server.catalog.records import ON_NULL, Field, Index, Namespace, Sequen
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import KEYS
 from kvql_server.sql import enum_uses
-from kvql_server.sql.definitions.creation import Creation, sequence_options
-from kvql_server.sql.definitions.exact import ExactScript
-from kvql_server.sql.definitions.parts import Parts
-from kvql_server.sql.definitions.printing import Printer, dialect_of_view, spelt_type, with_tuning
+from kvql_server.sql.ddl_printing.creation import Creation, sequence_options
+from kvql_server.sql.ddl_printing.dialect_preserving_script import ExactScript
+from kvql_server.sql.ddl_printing.printing import Printer, dialect_of_view, spelt_type, with_tuning
+from kvql_server.sql.ddl_printing.statements_for_copy import Parts
 from kvql_server.sql.history import retention, room
 from kvql_server.statements.admin import sample
 from kvql_server.statements.admin.tables import constraints, sequences

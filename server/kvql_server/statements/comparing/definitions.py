@@ -25,9 +25,9 @@ from kvql_server.catalog.records import NAMESPACE, PUBLIC, SCHEMA, SEQUENCES, TY
 from kvql_server.engines.base import Change
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import KEYS
-from kvql_server.sql.definitions.creation import sequence_options
-from kvql_server.sql.definitions.parts import column_definition
-from kvql_server.sql.definitions.printing import Printer, with_tuning
+from kvql_server.sql.ddl_printing.creation import sequence_options
+from kvql_server.sql.ddl_printing.printing import Printer, with_tuning
+from kvql_server.sql.ddl_printing.statements_for_copy import column_definition
 
 PREFIXES: Final = (NAMESPACE, SCHEMA, SEQUENCES, TYPE)
 """The catalog keys that hold definitions."""

@@ -6,9 +6,9 @@ These are the steps of ``UPDATE large_pots SET size = 9``, on a view:
 
 1. The statement fails at its first step, because its target has no pairs. The executor then calls
    ``statements.write.through_views``.
-2. ``sql.definitions.updatable`` prints the view's query for the rules of the statement. ``write.view_columns`` replaces
-   each column of the view with the expression behind it, and adds the view's WHERE. This is repeated for a view on a
-   view.
+2. ``sql.ddl_printing.updatable`` prints the view's query for the rules of the statement. ``write.view_columns``
+   replaces each column of the view with the expression behind it, and adds the view's WHERE. This is repeated for a
+   view on a view.
 3. The rewritten request runs like any other write. For CHECK OPTION, a query then reads the written rows.
 
 A view keeps its query when a table or column is renamed; ``catalog.view_names`` translates the names in it. A
@@ -33,8 +33,8 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.feature_detection import command_of, may_change_sequences
 from kvql_server.sql.context import sql_context
-from kvql_server.sql.definitions import updatable
-from kvql_server.sql.definitions.updatable import TARGET
+from kvql_server.sql.ddl_printing import updatable
+from kvql_server.sql.ddl_printing.updatable import TARGET
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.library.environment import Rules, rules_of, rules_of_view
 from kvql_server.statements.read import select

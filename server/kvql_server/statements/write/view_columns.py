@@ -24,9 +24,9 @@ from kvql_server.request.context import Call
 from kvql_server.request.feature_detection import command_of, messages_in
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import expressions_of
-from kvql_server.sql.definitions.printing import Printer
-from kvql_server.sql.definitions.spelling import QUALIFIED
-from kvql_server.sql.definitions.updatable import TARGET, Passage, parsed
+from kvql_server.sql.ddl_printing.name_qualification import QUALIFIED
+from kvql_server.sql.ddl_printing.printing import Printer
+from kvql_server.sql.ddl_printing.updatable import TARGET, Passage, parsed
 from kvql_server.sql.expressions import Scope, encoding, view_parts
 from kvql_server.sql.expressions.decoding import is_default, lone, nodes_of, nodes_with, tree_of
 from kvql_server.sql.expressions.library import casts

@@ -12,7 +12,7 @@ from kvql.language.full_names import DATABASE
 from kvql.values import Json
 from kvql.values.texts import in_double_quotes
 from kvql_server.request.context import Call
-from kvql_server.sql.definitions.spelling import QUALIFIED
+from kvql_server.sql.ddl_printing.name_qualification import QUALIFIED
 from kvql_server.sql.expressions.library import arrays
 from kvql_server.sql.expressions.library.signatures import ARRAY, BOOLEAN, INTEGER, TEXT, VALUE, Signature
 from kvql_server.sql.schemas.built_in import signatures

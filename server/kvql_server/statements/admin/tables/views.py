@@ -120,7 +120,7 @@ def check_options(schema: Schema, record: Namespace) -> None:
             raise errors.error(errors.INVALID, f'unrecognized parameter "{option}"')
     if not given or record.view is None:
         return
-    from kvql_server.sql.definitions.updatable import obstacle
+    from kvql_server.sql.ddl_printing.updatable import obstacle
 
     formats.require(schema.call.engine, formats.VIEWS)
     for at, (option, _, value) in enumerate(given):

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from kvql import ast
-from kvql_server.sql.definitions.translation import Changing, type_named
-from kvql_server.sql.definitions.typed import BOOLEAN, INTEGER, JSONB, UNKNOWN
+from kvql_server.sql.ddl_printing.translation import Changing, type_named
+from kvql_server.sql.ddl_printing.typed import BOOLEAN, INTEGER, JSONB, UNKNOWN
 from kvql_server.sql.expressions.syntax import chained
 
 

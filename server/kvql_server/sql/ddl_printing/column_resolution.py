@@ -1,4 +1,4 @@
-"""Find the column that a name in a definition means.
+"""Resolve a name in a definition to its column.
 
 The rules are those of ``planning.names``, applied to a syntax tree and to the fields in the catalog.
 """
@@ -15,7 +15,7 @@ from kvql.language.names import CLOCKS, KEY, RESERVED, VALUE, exact, is_metadata
 from kvql.values import Type
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import Field
-from kvql_server.sql.definitions.typed import TEXT, UNKNOWN
+from kvql_server.sql.ddl_printing.typed import TEXT, UNKNOWN
 
 
 @dataclass(slots=True, eq=False)

@@ -1,4 +1,4 @@
-"""Write the name of a table or type so that a reader with a certain search path finds it."""
+"""Qualify the name of a table or type as far as the reader's search path requires."""
 
 from __future__ import annotations
 

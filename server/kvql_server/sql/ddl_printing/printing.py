@@ -1,4 +1,4 @@
-"""Write the parts of a table or view as text, for a reader with certain rules.
+"""Print the parts of a table or view in the reader's dialect.
 
 PostgreSQL's clients take the texts of its catalog apart with patterns, so the standard spelling follows it closely.
 """
@@ -27,14 +27,14 @@ from kvql.values import literal
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog import view_names
 from kvql_server.catalog.records import CHECK, NO_ACTION, ON_NULL, Constraint, Field, Index, Namespace, View, formula_in
-from kvql_server.sql.definitions.expressions import Expressions, Place
-from kvql_server.sql.definitions.operator_classes import default_class
-from kvql_server.sql.definitions.queries import Queries, Table
-from kvql_server.sql.definitions.sources import Source, Sources
-from kvql_server.sql.definitions.spelling import USUAL, Spelling
-from kvql_server.sql.definitions.to_kvql import ToKvql
-from kvql_server.sql.definitions.to_postgres import ToPostgres
-from kvql_server.sql.definitions.translation import Translation
+from kvql_server.sql.ddl_printing.column_resolution import Source, Sources
+from kvql_server.sql.ddl_printing.expressions import Expressions, Place
+from kvql_server.sql.ddl_printing.name_qualification import USUAL, Spelling
+from kvql_server.sql.ddl_printing.operator_classes import default_class
+from kvql_server.sql.ddl_printing.queries import Queries, Table
+from kvql_server.sql.ddl_printing.to_kvql import ToKvql
+from kvql_server.sql.ddl_printing.to_postgres import ToPostgres
+from kvql_server.sql.ddl_printing.translation import Translation
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.syntax import tree_of

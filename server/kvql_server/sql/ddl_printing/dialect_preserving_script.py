@@ -23,9 +23,9 @@ from kvql.language.names import exact
 from kvql.parser import parse
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Constraint, Field, Index, Namespace, Sequence
-from kvql_server.sql.definitions.creation import Creation
-from kvql_server.sql.definitions.printing import Printer, dialect_of_view
-from kvql_server.sql.definitions.spelling import AS_DECLARED
+from kvql_server.sql.ddl_printing.creation import Creation
+from kvql_server.sql.ddl_printing.name_qualification import AS_DECLARED
+from kvql_server.sql.ddl_printing.printing import Printer, dialect_of_view
 
 _PORTABLE_TYPES: Final = frozenset({"bool", "int2", "int4", "int8", "numeric", "text", "varchar", "timestamptz"})
 _CONSTANTS: Final[dict[str, tuple[type, ...]]] = {"B": (bool,), "N": (int,), "S": (str,)}

@@ -4,11 +4,12 @@ A definition is stored with the dialect in which it was declared. DESCRIBE, SHOW
 its text from ``printing.Printer``, and ``kvql copy`` and EXPORT get it from SHOW CREATE TABLE. The steps are:
 
 1. ``expressions.syntax`` turns a stored expression into a syntax tree. The query of a view is parsed from its text.
-2. ``queries`` writes out what the text leaves to the rules: stars, aliases and the place of NULL. ``sources`` finds
-   the column for each name.
+2. ``queries`` writes out what the text leaves to the rules: stars, aliases and the place of NULL. ``column_resolution``
+   finds the column for each name.
 3. ``expressions`` spells the names, and gives each operator to a ``translation``. ``to_kvql`` and ``to_postgres``
    replace it if the reader would compute it differently, or record a doubt about it.
    ``typed`` asks the expression compiler for the types that decide this.
 4. ``kvql.printer`` writes the tree. ``creation`` joins the texts to the statements of SHOW CREATE TABLE, and
-   ``parts`` and ``exact`` to those for a copy and for ``kvql schema``, in which each part keeps its own dialect.
+   ``statements_for_copy`` and ``dialect_preserving_script`` to those for a copy and for ``kvql schema``, in which each
+   part keeps its own dialect.
 """

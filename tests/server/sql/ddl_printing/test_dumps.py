@@ -17,8 +17,8 @@ from tests import needs
 from tests.postgres import cluster
 from tests.repetitions import enough
 from tests.server.frontends.postgres import port
-from tests.server.sql.definitions import schemas
-from tests.server.sql.definitions.schemas import answer, behaviour, inserts, plain
+from tests.server.sql.ddl_printing import schemas
+from tests.server.sql.ddl_printing.schemas import answer, behaviour, inserts, plain
 
 pytestmark = pytest.mark.long
 TABLES = [f"t{seed}" for seed in range(4)]

@@ -16,7 +16,7 @@ from kvql.node import found
 from kvql.printer import unparse
 from kvql.values import Type
 from kvql.values.sql_types import SqlType, find, named
-from kvql_server.sql.definitions.typed import (
+from kvql_server.sql.ddl_printing.typed import (
     BIGINT,
     BOOLEAN,
     JSONB,

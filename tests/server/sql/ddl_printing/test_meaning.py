@@ -14,8 +14,8 @@ from kvql.client import Client, connect
 from kvql.errors import Error
 from kvql.language.dialects import KVQL, POSTGRES, Dialect
 from tests.repetitions import enough
-from tests.server.sql.definitions import schemas
-from tests.server.sql.definitions.schemas import DIALECTS, answer, behaviour, run
+from tests.server.sql.ddl_printing import schemas
+from tests.server.sql.ddl_printing.schemas import DIALECTS, answer, behaviour, run
 
 COMMENT = "changed meaning"
 each_dialect = pytest.mark.parametrize("reader", DIALECTS, ids=lambda one: one.name)

@@ -12,8 +12,8 @@ from kvql.language.names import exact
 from kvql.node import Node, changed
 from kvql.parser import parse
 from kvql_server.catalog.records import Namespace, View
-from kvql_server.sql.definitions.printing import Printer, dialect_of_view, select_of
-from kvql_server.sql.definitions.spelling import QUALIFIED
+from kvql_server.sql.ddl_printing.name_qualification import QUALIFIED
+from kvql_server.sql.ddl_printing.printing import Printer, dialect_of_view, select_of
 from kvql_server.sql.expressions.library import functions
 
 TARGET: Final = "_view_target"

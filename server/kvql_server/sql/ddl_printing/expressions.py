@@ -13,10 +13,10 @@ from kvql.language.names import CLOCKS, RESERVED, USER, VALUE, exact, in_quotes,
 from kvql.node import changed
 from kvql.printer.words import Quoted, Verbatim
 from kvql.values.sql_types import SqlType, find, named
-from kvql_server.sql.definitions.sources import Merged, Reference, Source, Sources
-from kvql_server.sql.definitions.spelling import USUAL, Spelling
-from kvql_server.sql.definitions.translation import Translation, type_named
-from kvql_server.sql.definitions.typed import JSONB, UNKNOWN, with_operands
+from kvql_server.sql.ddl_printing.column_resolution import Merged, Reference, Source, Sources
+from kvql_server.sql.ddl_printing.name_qualification import USUAL, Spelling
+from kvql_server.sql.ddl_printing.translation import Translation, type_named
+from kvql_server.sql.ddl_printing.typed import JSONB, UNKNOWN, with_operands
 from kvql_server.sql.expressions.syntax import chained
 from kvql_server.sql.functions.texts import quote_ident
 

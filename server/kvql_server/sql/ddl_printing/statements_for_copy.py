@@ -25,9 +25,9 @@ from kvql.printer.definitions import collate
 from kvql.values import literal
 from kvql.values.enum_types import EnumType
 from kvql_server.catalog.records import ON_NULL, Constraint, Field, Index, Namespace, Sequence
-from kvql_server.sql.definitions.creation import Creation, option_value, sequence_options
-from kvql_server.sql.definitions.printing import Printer, dialect_of_view, spelt_type, with_tuning
-from kvql_server.sql.definitions.spelling import AS_DECLARED
+from kvql_server.sql.ddl_printing.creation import Creation, option_value, sequence_options
+from kvql_server.sql.ddl_printing.name_qualification import AS_DECLARED
+from kvql_server.sql.ddl_printing.printing import Printer, dialect_of_view, spelt_type, with_tuning
 
 
 class PartRow(NamedTuple):

@@ -17,8 +17,8 @@ from kvql import ast
 from kvql.language.dialects import Dialect
 from kvql.values import Json, Type, as_json, display
 from kvql.values.sql_types import SqlType, named
-from kvql_server.sql.definitions.translation import Changing, operands_of, reads_many_rows, type_named
-from kvql_server.sql.definitions.typed import (
+from kvql_server.sql.ddl_printing.translation import Changing, operands_of, reads_many_rows, type_named
+from kvql_server.sql.ddl_printing.typed import (
     BIGINT,
     BOOLEAN,
     INTEGER,

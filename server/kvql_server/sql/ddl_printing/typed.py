@@ -1,4 +1,4 @@
-"""Find the SQL types in a syntax tree, from its leaves upwards.
+"""Infer the SQL types in a syntax tree, from the leaves up.
 
 The expression compiler gives the type of each operator: it gets the operator alone, with a column for each operand.
 """

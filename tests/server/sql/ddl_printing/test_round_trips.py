@@ -13,7 +13,7 @@ from kvql.files.definitions.steps import Step
 from kvql.language.names import in_quotes
 from kvql.parser import parse
 from tests.repetitions import enough
-from tests.server.sql.definitions.schemas import DIALECTS, run
+from tests.server.sql.ddl_printing.schemas import DIALECTS, run
 from tests.twin import scenes, tree, vocabulary
 
 pytestmark = pytest.mark.long

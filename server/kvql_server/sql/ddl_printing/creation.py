@@ -1,4 +1,4 @@
-"""Write the statements that create a table, view or namespace again, without its rows and its rights."""
+"""Write the statements that recreate a table, view or namespace, without its rows or privileges."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from kvql_server.catalog.records import (
     Sequence,
 )
 from kvql_server.model.validation import is_namespace_name
-from kvql_server.sql.definitions.printing import Printer, with_tuning
+from kvql_server.sql.ddl_printing.printing import Printer, with_tuning
 
 _SERIALS: Final = {"int2": "smallserial", "int4": "serial", "int8": "bigserial"}
 

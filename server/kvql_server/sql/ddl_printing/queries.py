@@ -19,10 +19,10 @@ from kvql.language.names import RESERVED, exact
 from kvql.node import changed, found
 from kvql.values.sql_types import SqlType
 from kvql_server.catalog.records import Field
-from kvql_server.sql.definitions.expressions import Columns, Expressions, Place
-from kvql_server.sql.definitions.sources import Reference, Source, Sources
-from kvql_server.sql.definitions.translation import type_named
-from kvql_server.sql.definitions.typed import BIGINT, JSONB, TEXT, UNKNOWN, with_operands
+from kvql_server.sql.ddl_printing.column_resolution import Reference, Source, Sources
+from kvql_server.sql.ddl_printing.expressions import Columns, Expressions, Place
+from kvql_server.sql.ddl_printing.translation import type_named
+from kvql_server.sql.ddl_printing.typed import BIGINT, JSONB, TEXT, UNKNOWN, with_operands
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.functions import RowFunction
 
