@@ -42,9 +42,9 @@ if TYPE_CHECKING:
     from kvql_server.request import lock_modes as lock_modes
     from kvql_server.request import time_slices as time_slices
     from kvql_server.request.distributed_locks import coordinator as coordinator
-    from kvql_server.sql import describing as describing
     from kvql_server.sql import resolving as resolving
     from kvql_server.sql import session_settings as session_settings
+    from kvql_server.sql import type_inference as type_inference
     from kvql_server.sql.expressions import execution as execution
     from kvql_server.sql.expressions import text as text
     from kvql_server.sql.history import as_of as as_of
@@ -94,7 +94,7 @@ PACKAGES: Final = {
     "lock_modes": "kvql_server.request",
     "time_slices": "kvql_server.request",
     "coordinator": "kvql_server.request.distributed_locks",
-    "describing": "kvql_server.sql",
+    "type_inference": "kvql_server.sql",
     "read_lag": "kvql_server.executor",
     "resolving": "kvql_server.sql",
     "session_settings": "kvql_server.sql",

@@ -237,7 +237,7 @@ async def _call(
         inside.abandon()
         return None
     if not COMMANDS[command].writes:
-        return result if last.described is None else on_demand.describing.DescribedResult.of(result, last.described)
+        return result if last.described is None else on_demand.type_inference.DescribedResult.of(result, last.described)
     call.work.check_reply(list(result.rows))
     return result if inside.keep(statement, result, last.unchecked(io)) else None
 

@@ -10,8 +10,8 @@ These are the steps of ``INSERT INTO orders VALUES ($1, $2)``:
 1. ``frontends.postgres.wire`` reads the messages, without I/O, and ``dialogue`` answers them. The one parser reads the
    text, with the flag for PostgreSQL's rules. It chooses a dialect; ``kvql.language.dialects`` names each difference
    that it makes (ADR 45).
-2. ``sql.describing`` finds the types of parameters and columns without running the statement. For documents, it uses
-   the values seen. A simple query takes its columns from the plan that runs it.
+2. ``sql.type_inference`` finds the types of parameters and columns without running the statement. For documents, it
+   uses the values seen. A simple query takes its columns from the plan that runs it.
 3. ``postgres.session`` holds the transaction up to the next Sync, and calls the executor.
 4. ``sql.expressions.library.assigning`` converts each value for its column, by its type and the session's zone.
    ``statements.write.admission`` applies the rules that need only this row, such as CHECK, and its key follows from the

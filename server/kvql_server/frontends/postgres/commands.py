@@ -24,9 +24,9 @@ from kvql_server.frontends.postgres.rows import Columns, columns_of
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.text_statements import TextStatement
 from kvql_server.request.reports import PREFIX_COLUMNS
-from kvql_server.sql.describing import Column
 from kvql_server.sql.reading import explain
 from kvql_server.sql.session_settings import SETTINGS
+from kvql_server.sql.type_inference import Column
 from kvql_server.statements import keys, lists
 from kvql_server.statements.admin.schemas import temporary
 from kvql_server.statements.read import history_columns

@@ -19,7 +19,7 @@ from kvql_server.frontends.postgres.session import Session
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.memory import Memory
 from kvql_server.request.pages import pages_of
-from kvql_server.sql.describing import DescribedResult
+from kvql_server.sql.type_inference import DescribedResult
 from kvql_server.statements.read import described
 from kvql_server.statements.watching.watcher import Watching
 from kvql_server.transaction import Transaction

@@ -32,10 +32,10 @@ from kvql_server.frontends.postgres import in_list_statement_reuse, long_names, 
 from kvql_server.frontends.postgres.rows import Columns, Shape
 from kvql_server.frontends.postgres.statement_fast_path import Repeated
 from kvql_server.frontends.shared.text_statements import INLINE_MAX, STATEMENTS_MAX, TextStatement, located
-from kvql_server.sql.describing import Column, seen
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.resolving import Resolver, with_public
+from kvql_server.sql.type_inference import Column, document_field_types
 from kvql_server.statements.read.described import describe
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Relied, state_of
@@ -142,7 +142,7 @@ class Prepared:
         self.namespaces: Collection[str] = ()
         """The ``read_lag.namespaces_of`` the statement, once it has run in a store that uses ``max_read_lag``."""
         self._relied: Relied | None = {}
-        self._seen: Sequence[seen.Relied] = ()
+        self._seen: Sequence[document_field_types.Relied] = ()
         self._place: object = None
         self._with_public: ast.Statement | None = None
         self._epoch: object = None

@@ -13,10 +13,10 @@ from kvql.values import Json, Type, display, type_of
 from kvql.values.sql_types import OF_STORED, SqlType
 from kvql_server.frontends.postgres import wire
 from kvql_server.frontends.postgres.values import encoder
-from kvql_server.sql.describing import Column
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.types.base import NULL, sized
+from kvql_server.sql.type_inference import Column
 
 Row = tuple[Any, ...]
 TEXT: Final = OF_STORED[Type.TEXT]

@@ -11,8 +11,8 @@ from kvql.errors import Error
 from kvql.language.full_names import own_name, schema_of
 from kvql.result import Notice
 from kvql_server.model import common_errors
-from kvql_server.sql.describing import Column
 from kvql_server.sql.expressions.library.types.base import decoded
+from kvql_server.sql.type_inference import Column
 
 VIOLATION: Final = "08P01"
 TOO_LARGE: Final = "54000"

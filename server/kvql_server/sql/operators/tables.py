@@ -66,7 +66,7 @@ class Table:
         self.file_types: dict[tuple[str, ...], OperandType] = {}
         """If the pairs are the rows of a file: the types of its columns of times and numbers, by their paths."""
         self.seen: dict[tuple[str, ...] | None, Any] = {}
-        """The ``describing.seen.Members`` that the planning has asked for, by their parent."""
+        """The ``type_inference.document_field_types.Members`` that the planning has asked for, by their parent."""
         self.relied: dict[tuple[tuple[str, ...] | None, str], Any] = {}
         """The types that the planning has taken from ``seen``, by parent and name."""
         self._transaction = transaction

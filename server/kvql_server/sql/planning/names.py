@@ -63,7 +63,7 @@ class TypesNeeded(NeedsRows):
         self._transaction, self._call, self._table, self._parent = context.transaction, context.call, table, parent
 
     async def read(self) -> None:
-        from kvql_server.sql.describing.seen import members_of
+        from kvql_server.sql.type_inference.document_field_types import members_of
 
         table, parent = self._table, self._parent
         table.seen[parent] = await members_of(

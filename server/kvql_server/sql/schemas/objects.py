@@ -456,8 +456,8 @@ class Schema:
 
     async def add_members(self, transaction: Transaction, call: Call) -> None:
         """List the top-level fields of documents as columns, with the types in which a query returns them."""
-        from kvql_server.sql.describing import Column
-        from kvql_server.sql.describing.seen import members_of
+        from kvql_server.sql.type_inference import Column
+        from kvql_server.sql.type_inference.document_field_types import members_of
 
         for name, table in self.tables.items():
             if all(field.type != "any" for field in table.fields):

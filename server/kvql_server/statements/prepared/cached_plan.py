@@ -109,7 +109,7 @@ class CachedPlan:
         """With grouping sets, a result is NULL in a total only if its constants equal those of a key."""
         self._sources: list[_Source] = []
         self._documents: list[Any] = []
-        """The ``seen.Relied`` for the types of fields."""
+        """The ``document_field_types.Relied`` for the types of fields."""
         self._limits = _limits(call)
         self._reads_catalog = sql_context(call).schema is not None
         self._makers: list[Callable[[], Any]] = []
@@ -234,7 +234,7 @@ class CachedPlan:
         others = sources[name].tables if name in sources else ()
         sources[name] = _Source(name, table.record, table.size, _access(transaction, name), [*others, table])
         if table.relied:
-            from kvql_server.sql.describing.seen import Relied
+            from kvql_server.sql.type_inference.document_field_types import Relied
 
             self._documents.append(Relied(name, False, dict(table.relied)))
 

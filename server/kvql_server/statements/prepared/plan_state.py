@@ -57,7 +57,7 @@ _VALUES: Final = (
 _UNCHANGED: Final = frozenset({
     # only the planning changes these
     "itertools.count", "catalog.records.Field", "catalog.records.Index", "catalog.records.Namespace",
-    "system.settings.Settings", "sql.describing.seen.Members", "sql.planning.variants.Variants",
+    "system.settings.Settings", "sql.type_inference.document_field_types.Members", "sql.planning.variants.Variants",
     "sql.expressions.fields._Missing", "sql.expressions.items.Item", "sql.expressions.scope.Scope",
     "sql.expressions.trees.Nodes", "sql.expressions.trees.Slot", "sql.expressions.library.functions.Function",
     "sql.expressions.library.operand_types.OperandType", "sql.expressions.library.twins.Computed",

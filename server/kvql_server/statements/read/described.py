@@ -24,9 +24,6 @@ from kvql_server.request.context import Call
 from kvql_server.request.feature_detection import command_of
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import steps_of, total_steps
-from kvql_server.sql.describing import Column, Description
-from kvql_server.sql.describing.parameters import BOOL, INT8, INTERVAL, MARK, TEXT, Parameters, type_of
-from kvql_server.sql.describing.seen import Relied
 from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, NULL_TYPE, OperandType, exactly
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of
@@ -38,6 +35,9 @@ from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import Plan
 from kvql_server.sql.planning.writes import WriteBinder, expressions_in, first_step, from_clause
 from kvql_server.sql.resolving import Resolver, with_public
+from kvql_server.sql.type_inference import Column, Description
+from kvql_server.sql.type_inference.document_field_types import Relied
+from kvql_server.sql.type_inference.parameters import BOOL, INT8, INTERVAL, MARK, TEXT, Parameters, type_of
 from kvql_server.statements.read import history_columns, planned
 from kvql_server.transaction import Transaction
 

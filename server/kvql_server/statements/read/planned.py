@@ -33,7 +33,7 @@ from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql_server.request.reports import Report
-    from kvql_server.sql.describing import Column
+    from kvql_server.sql.type_inference import Column
 
 T = TypeVar("T")
 _FIRST_ROWS, _FIRST_BYTES = 256, 65_536
@@ -216,7 +216,7 @@ def columns_of(plan: Plan) -> tuple[ResultColumn, ...]:
 
 def typed_columns(planner: Planner, plan: Plan) -> tuple[Column, ...]:
     """Return the columns with PostgreSQL's types, and with the tables that they come from."""
-    from kvql_server.sql.describing import Column, oid_of
+    from kvql_server.sql.type_inference import Column, oid_of
 
     sources = {source.entries: source for source in planner.pairs}
     columns = []

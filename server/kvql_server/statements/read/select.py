@@ -32,7 +32,7 @@ from kvql_server.transaction.interfaces import SharedSnapshot
 
 if TYPE_CHECKING:
     from kvql_server.request.reports import Report
-    from kvql_server.sql.describing import Column
+    from kvql_server.sql.type_inference import Column
 
 AtEnd = Callable[[], None] | None
 
@@ -99,9 +99,9 @@ async def result_of(transaction: Transaction, call: Call, ready: Ready, at_end: 
     """Run the plan of a query. ``at_end`` is called if its last row is read without an error."""
     pages, result = planned.rows_of(ready.plan), Result(ready.columns)
     if ready.described is not None:
-        from kvql_server.sql import describing
+        from kvql_server.sql import type_inference
 
-        result = describing.DescribedResult.of(result, ready.described)
+        result = type_inference.DescribedResult.of(result, ready.described)
     if ready.context.is_small and not (transaction.reading.missed_columns or transaction.reading.predates_columns):
         first = await anext(pages, planned.Last())
         if type(first) is planned.Last:

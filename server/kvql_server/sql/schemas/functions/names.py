@@ -13,7 +13,7 @@ from kvql.values.enum_types import enum_in
 from kvql.values.sql_types import BY_OID, SQL_TYPES, spelling
 from kvql.values.texts import in_double_quotes
 from kvql_server.request.context import Call
-from kvql_server.sql import describing
+from kvql_server.sql import type_inference
 from kvql_server.sql.expressions.library.signatures import INTEGER, TEXT, Signature, or_null
 from kvql_server.sql.functions.texts import quote_ident
 from kvql_server.sql.schemas.built_in import PSEUDO_TYPES, UTF8, parameters_of, procedure_names
@@ -224,7 +224,7 @@ define_reading(
 
 def temporary_schema(call: Call) -> int:
     name = call.lane.path.temporary
-    return describing.oid_of(f"schema/{name}") if name else 0
+    return type_inference.oid_of(f"schema/{name}") if name else 0
 
 
 define_reading(

@@ -12,7 +12,6 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import SqlType, named
-from kvql_server.sql.describing import Column
 from kvql_server.sql.expressions.items import FILTER, HAS_OPERAND, WITHIN_GROUP, Item
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.operand_types import OperandType, common, of_type
@@ -20,6 +19,7 @@ from kvql_server.sql.expressions.library.signatures import ALTERNATIVE, Paramete
 from kvql_server.sql.expressions.trees import CASTS, SUBQUERY, Node, Nodes, of_slot, reduced, without_casts
 from kvql_server.sql.expressions.weights import COMPARISONS
 from kvql_server.sql.operators.base import Context
+from kvql_server.sql.type_inference import Column
 
 Operands: TypeAlias = Sequence[SqlType | None]
 BOOL, INT4, INT8, TEXT, JSONB, INTERVAL = map(named, ("bool", "int4", "int8", "text", "jsonb", "interval"))

@@ -1,7 +1,7 @@
 """Tell PostgreSQL's types of the columns and parameters of a statement, without running it.
 
-Expressions know their own types. ``parameters`` gives each parameter that of its place, and ``seen`` each field of
-documents that of its values. ``statements.read.described`` plans the statement for this.
+Expressions know their own types. ``parameters`` gives each parameter that of its place, and ``document_field_types``
+each field of documents that of its values. ``statements.read.described`` plans the statement for this.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from kvql_server.sql.expressions.library.readings import OF_FIELD
 
 if TYPE_CHECKING:
     from kvql import ast
-    from kvql_server.sql.describing.seen import Relied
+    from kvql_server.sql.type_inference.document_field_types import Relied
 
 
 def oid_of(name: str) -> int:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.sql.describing import seen
+from kvql_server.sql.type_inference import document_field_types
 from kvql_server.statements.read.described import describe
 from kvql_server.transaction import Transaction
 
@@ -74,7 +74,7 @@ def test_parameters_take_the_types_of_their_places(store: TimedStore) -> None:
 
 async def test_later_commits_add_their_types_without_a_scan(store: TimedStore, monkeypatch: Any) -> None:
     assert await described(store.first, "SELECT n, later FROM docs") == "-> int8 text"
-    monkeypatch.delattr(seen.Members, "scan")
+    monkeypatch.delattr(document_field_types.Members, "scan")
     store("""INSERT INTO docs VALUES ('c', {"n": 0.5, "later": true})""")
     assert await described(store.first, "SELECT n, later FROM docs") == "-> numeric bool"
 

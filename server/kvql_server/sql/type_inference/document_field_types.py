@@ -1,4 +1,4 @@
-"""Find the types that the fields of documents have.
+"""Infer the types of the fields in a namespace's documents.
 
 Writes do nothing for this. The first statement that asks reads the namespace, and later ones read the commits since
 then. So a type can still be listed after its last value is gone, but no value of a snapshot has an unlisted type.
