@@ -358,8 +358,8 @@ def test_only_one_module_creates_the_findings_of_an_undo() -> None:
 
 def test_only_the_binder_interprets_casts() -> None:
     """An analysis reads ``TypedNode.cast``, so that no two of them can disagree about what a cast does."""
-    binder = ["trees.py", "builder.py", "postgres/operators.py"]
-    allowed = {f"sql/expressions/{name}" for name in [*binder, "syntax.py"]}
+    binder = ["trees.py", "code_generator.py", "postgres/operators.py"]
+    allowed = {f"sql/expressions/{name}" for name in [*binder, "to_syntax_tree.py"]}
     # these build a request, and estimate its cost before it is decoded
     allowed |= {"statements/admin/tables/formulas.py", "sql/costing.py"}
     server = ROOT / "server/kvql_server"

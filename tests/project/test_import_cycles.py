@@ -15,7 +15,7 @@ import pytest
 from tests.checkout import ROOT
 
 MODULES_MAX = 15
-LARGER_CYCLES = {"kvql_server.sql.expressions.builder": 49}
+LARGER_CYCLES = {"kvql_server.sql.expressions.code_generator": 49}
 """The size of each cycle that exceeds the limit, by one of its modules. Never raise a number here.
 The expression compiler is recursive, so its parts and its builder refer to each other."""
 PACKAGES = (ROOT / "kvql", ROOT / "server/kvql_server", ROOT / "shell/kvql_shell")

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from kvql_server.frontends.postgres import prepared
-from kvql_server.sql.expressions import partial, view_parts
+from kvql_server.sql.expressions import partial_indexes, view_dialect_boundaries
 from kvql_server.sql.reading import indexed
 from kvql_server.statements.constraints import checking, rules
 from kvql_server.statements.write import through_views
@@ -66,9 +66,11 @@ FAULTS: Final = (
     Fault("UPDATE keeps a generated column", rules, "generator", _stale),
     Fault("DO UPDATE ignores WHERE", prepared, "compile_statement", _without_conflict_condition, scene=6),
     Fault("UPDATE sets only one column", prepared, "compile_statement", _with_one_assignment),
-    Fault("a view has the writer's rules", view_parts, "bordered", lambda expression, _: expression, _WRITE),
+    Fault(
+        "a view has the writer's rules", view_dialect_boundaries, "bordered", lambda expression, _: expression, _WRITE
+    ),
     Fault("CHECK OPTION is off", through_views, "_check", _skip, laws.checked_view_takes_shown_rows),
-    Fault("a partial index has the reader's rules", partial, "keeps_meaning", lambda *_: True, _PARTIAL, 12),
-    Fault("a partial index serves every query", partial, "holds", lambda *_: True, _PARTIAL, 49),
+    Fault("a partial index has the reader's rules", partial_indexes, "keeps_meaning", lambda *_: True, _PARTIAL, 12),
+    Fault("a partial index serves every query", partial_indexes, "holds", lambda *_: True, _PARTIAL, 49),
     Fault("an index loses a row", indexed, "_keys", _without_last_key, laws.index_changes_no_answer),
 )

@@ -149,7 +149,8 @@ class Index(msgspec.Struct, frozen=True, cache_hash=True, omit_defaults=True):
     paths: tuple[tuple[str, ...], ...]
     unique: bool = False
     condition: str = ""
-    """The condition of a partial index, which contains only some of the pairs. ``expressions.partial`` encodes it."""
+    """The condition of a partial index, which contains only some of the pairs. ``expressions.partial_indexes`` encodes
+    it."""
     id: str = ""
     """A random text, if the engine stores the entries: those of an earlier index with this name must not be used."""
     constraint: str = ""
@@ -164,7 +165,7 @@ class Index(msgspec.Struct, frozen=True, cache_hash=True, omit_defaults=True):
     included: tuple[str, ...] = ()
     """The columns after INCLUDE. They are only shown, and so are all the attributes below."""
     method: str = ""
-    """The word after USING, or empty for btree. Only ``gin`` has an effect: see ``expressions.member_terms``."""
+    """The word after USING, or empty for btree. Only ``gin`` has an effect: see ``expressions.gin_index_keys``."""
     collations: tuple[str, ...] = ()
     """One for each path, or none. So are the ``operators``, which name operator classes."""
     operators: tuple[str, ...] = ()

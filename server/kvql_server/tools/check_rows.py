@@ -14,7 +14,7 @@ from kvql_server.catalog.records import CHECK, NAMESPACE, Constraint, Index, Nam
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.engines.index_entries import is_null
 from kvql_server.sql.expressions.index_terms import definition
-from kvql_server.sql.expressions.partial import compile_error
+from kvql_server.sql.expressions.partial_indexes import compile_error
 from kvql_server.statements.constraints.rows import Table, row_of, values_of
 from kvql_server.statements.constraints.rules import is_broken
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from random import Random
 
-from kvql_server.sql.expressions import member_terms
+from kvql_server.sql.expressions import gin_index_keys
 
 from kvql.values import literal
 from tests.twin.roads.cases import PAUSE, Case, Sent
@@ -14,7 +14,7 @@ _UUID = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a1"
 _NAMES = ("a", "a", "a", "b", "1", "", "ü\x01")
 _LISTS = (["a", "b"], ["1", "true"], [1, True], [["c"], [2.0]], [], None, "{a,1}", ' ["b"]', [{"a": 1}, "c", None])
 """Each is read as an array, so that ``&&`` does not fail."""
-_LONG = {"a": [1] * member_terms.LEAVES_MAX, "tags": ["c"]}
+_LONG = {"a": [1] * gin_index_keys.LEAVES_MAX, "tags": ["c"]}
 _SCALARS = (1, 1, 2, 1.0, 2.5, 0, "1", "a", "a", "b", "{a,b}", ' ["a"]', "null", "x" * 210, True, False, None)
 _ITEMS = {
     "text": ("a", "b", "c", "1", "01", "true", "a "),

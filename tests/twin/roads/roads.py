@@ -14,7 +14,7 @@ from kvql_server.frontends.grpc.prepared import SessionStatements
 from kvql_server.frontends.local.session import LocalSession
 from kvql_server.frontends.postgres import copy_columns, copy_formats, statement_fast_path
 from kvql_server.request import memory
-from kvql_server.sql.expressions import restrictions
+from kvql_server.sql.expressions import index_predicates
 from kvql_server.sql.operators import awaited, leading, sources, spilling, spools, stopping, subqueries, tables
 from kvql_server.sql.operators.columnar import evaluation
 from kvql_server.sql.planning import access, dependent, narrowing, paging
@@ -201,7 +201,7 @@ fifth execution replaces it with one for the statement's literals."""
 _OVERFLOWING: Changes = _COLUMNS | {index_choice: {"FOUND_MAX": 0, "expected": lambda *_: 0}}
 _BY_MEMBERS = Road(
     "members",
-    ((members, "_complete"), (restrictions, "_of_json"), _INDEX),
+    ((members, "_complete"), (index_predicates, "_of_json"), _INDEX),
     adds_indexes=True,
     reads_others=True,
     generate=of_members,

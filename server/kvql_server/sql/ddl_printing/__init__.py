@@ -3,7 +3,8 @@
 A definition is stored with the dialect in which it was declared. DESCRIBE, SHOW CREATE TABLE and ``pg_catalog`` all get
 its text from ``printing.Printer``, and ``kvql copy`` and EXPORT get it from SHOW CREATE TABLE. The steps are:
 
-1. ``expressions.syntax`` turns a stored expression into a syntax tree. The query of a view is parsed from its text.
+1. ``expressions.to_syntax_tree`` turns a stored expression into a syntax tree. The query of a view is parsed from its
+   text.
 2. ``queries`` writes out what the text leaves to the rules: stars, aliases and the place of NULL. ``column_resolution``
    finds the column for each name.
 3. ``expressions`` spells the names, and gives each operator to a ``translation``. ``to_kvql`` and ``to_postgres``

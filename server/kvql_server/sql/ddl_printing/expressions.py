@@ -17,7 +17,7 @@ from kvql_server.sql.ddl_printing.column_resolution import Merged, Reference, So
 from kvql_server.sql.ddl_printing.name_qualification import USUAL, Spelling
 from kvql_server.sql.ddl_printing.translation import Translation, type_named
 from kvql_server.sql.ddl_printing.typed import JSONB, UNKNOWN, with_operands
-from kvql_server.sql.expressions.syntax import chained
+from kvql_server.sql.expressions.to_syntax_tree import chained
 from kvql_server.sql.functions.texts import quote_ident
 
 Columns = list[tuple[str, SqlType]]

@@ -37,7 +37,7 @@ from kvql_server.sql.ddl_printing.to_postgres import ToPostgres
 from kvql_server.sql.ddl_printing.translation import Translation
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.environment import Rules
-from kvql_server.sql.expressions.syntax import tree_of
+from kvql_server.sql.expressions.to_syntax_tree import tree_of
 from kvql_server.sql.functions.texts import quote_ident
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from kvql import ast
 from kvql_server.sql.ddl_printing.translation import Changing, type_named
 from kvql_server.sql.ddl_printing.typed import BOOLEAN, INTEGER, JSONB, UNKNOWN
-from kvql_server.sql.expressions.syntax import chained
+from kvql_server.sql.expressions.to_syntax_tree import chained
 
 
 class ToKvql(Changing):

@@ -30,7 +30,7 @@ from kvql_server.sql.ddl_printing.typed import (
     is_quoted,
     with_operands,
 )
-from kvql_server.sql.expressions.syntax import array_of, chained
+from kvql_server.sql.expressions.to_syntax_tree import array_of, chained
 
 _ARITHMETIC: Final = ("+", "-", "*", "/", "%", "^")
 _EQUALITIES: Final = ("=", "<>", "IS DISTINCT FROM", "IS NOT DISTINCT FROM")

@@ -13,17 +13,17 @@ from typing import TYPE_CHECKING
 
 from kvql.errors import Error
 from kvql.values.sql_types import find
-from kvql_server.sql.expressions import values, view_parts
+from kvql_server.sql.expressions import value_operators, view_dialect_boundaries
 from kvql_server.sql.expressions.cast_rules import Cast, target_of
-from kvql_server.sql.expressions.items import malformed
+from kvql_server.sql.expressions.code_fragments import malformed
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType, of_type
-from kvql_server.sql.expressions.metering import Operands
+from kvql_server.sql.expressions.memory_metering import Operands
 from kvql_server.sql.expressions.trees import WILDCARDS, Node, Slot, reduced
 from kvql_server.sql.expressions.typed_tree import Bindings, TypedNode
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 
 def bind(builder: Builder, root: Node, bindings: Bindings | None = None, keys: Slot | None = None) -> TypedNode:
@@ -40,7 +40,7 @@ def bind(builder: Builder, root: Node, bindings: Bindings | None = None, keys: S
             operands.append(child.item)
             has_inferred_type |= child.has_inferred_type
         if len(operands) > 1 and op not in WILDCARDS:  # these know their operands by their code
-            continues_chain = bool(operands[0].parts) and op in values.ARITHMETIC
+            continues_chain = bool(operands[0].parts) and op in value_operators.ARITHMETIC
             operands = waiting.counted(operands, continues_chain=continues_chain)
 
         item = builder.generate(node, operands)
@@ -50,7 +50,7 @@ def bind(builder: Builder, root: Node, bindings: Bindings | None = None, keys: S
 
         typed = TypedNode(node, op, children, item, None, has_inferred_type)
         if node.is_cast:
-            rules = view_parts.rules_in(builder, node.view_rules) if node.view_rules else builder.rules
+            rules = view_dialect_boundaries.rules_in(builder, node.view_rules) if node.view_rules else builder.rules
             source = ANY_TYPE if has_inferred_type else operands[0].type
             typed.cast = _resolve_cast(node, source, tuple([one.value for one in operands[1:]]), rules)
         if bindings is not None:

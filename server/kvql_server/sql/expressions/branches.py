@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Any
 from kvql.errors import Error
 from kvql.values import Type
 from kvql_server.sql.expressions import comparands, doubts, own_order, result_types
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import arrays, casts, readings
 from kvql_server.sql.expressions.library.operand_types import JSON_NULL_TYPE, OperandType, Origin, united
 from kvql_server.sql.expressions.library.readings import Quoted
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 
 def _is_text(item: Item) -> bool:

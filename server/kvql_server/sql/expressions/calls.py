@@ -14,13 +14,13 @@ from kvql.support.patterns import lazy_pattern
 from kvql_server.request.running_request import SEARCH_COST, Work
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import comparands, traps
-from kvql_server.sql.expressions.items import Item, deepest
+from kvql_server.sql.expressions.code_fragments import Item, deepest
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.functions import F, Scalar
 from kvql_server.sql.expressions.runtime import length_of
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 T = TypeVar("T")
 

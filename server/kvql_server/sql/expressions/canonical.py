@@ -19,12 +19,12 @@ from typing import Any, Final
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql_server.sql.expressions.code_fragments import AS_WRITTEN, EVERY, NEGATED, Comparison, Item
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.items import AS_WRITTEN, EVERY, NEGATED, Comparison, Item
+from kvql_server.sql.expressions.indexable_columns import family_of
 from kvql_server.sql.expressions.library import arrays, functions, readings
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.readings import Quoted
-from kvql_server.sql.expressions.plain_columns import family_of
 from kvql_server.sql.expressions.scope import Scope
 from kvql_server.sql.expressions.trees import reduced, spelling_of
 from kvql_server.sql.expressions.typed_tree import TypedNode

@@ -24,10 +24,10 @@ from kvql.language.extensions import check_not_text_search
 from kvql.support.records import NamedTuple
 from kvql.values import Type
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType, find, named, spelling
+from kvql_server.sql.expressions.indexable_columns import compare_as_stored, family_of
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType, of_type
-from kvql_server.sql.expressions.plain_columns import compare_as_stored, family_of
 
 _HOLD_ANY_VALUE: Final = ("any", "text", "varchar", "json", "jsonb")
 _REAL_BITS_MAX: Final = 24

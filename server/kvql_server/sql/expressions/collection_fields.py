@@ -16,7 +16,7 @@ from kvql_server.model.validation import is_head
 from kvql_server.sql.expressions.fields import json_in
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 
 def define(builder: Builder) -> None:

@@ -15,9 +15,9 @@ from kvql.errors import Error
 from kvql.result import WarningNotice
 from kvql.values import Json, Type
 from kvql.values.json_text import JSON_NULL
+from kvql_server.sql.expressions.code_fragments import Item, types_of
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.fields import shown
-from kvql_server.sql.expressions.items import Item, types_of
 from kvql_server.sql.expressions.library import arrays, casts, implicit, json_scalars, operators, readings
 from kvql_server.sql.expressions.library.operand_types import (
     FIELD_TYPE,
@@ -33,7 +33,7 @@ from kvql_server.sql.expressions.library.operand_types import (
 from kvql_server.sql.expressions.library.readings import NUMBERS, Quoted, Types
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _JSON_OR_TEXT: Final[Types] = frozenset({Type.JSON, Type.TEXT})
 _NOTES_MAX: Final = 20

@@ -13,6 +13,18 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql_server.sql.expressions import access_path, doubts, own_order, traps
 from kvql_server.sql.expressions.access_path import FULL, Path
+from kvql_server.sql.expressions.code_fragments import (
+    HAS_ESCAPE,
+    INSENSITIVE,
+    NEGATED,
+    PIECE,
+    WIDE,
+    Comparison,
+    Item,
+    deepest,
+    malformed,
+)
+from kvql_server.sql.expressions.code_fragments import negated as _negated
 from kvql_server.sql.expressions.comparands import (
     arguments,
     can_be_equal,
@@ -24,18 +36,6 @@ from kvql_server.sql.expressions.comparands import (
     row_of,
 )
 from kvql_server.sql.expressions.constants import EVERYWHERE
-from kvql_server.sql.expressions.items import (
-    HAS_ESCAPE,
-    INSENSITIVE,
-    NEGATED,
-    PIECE,
-    WIDE,
-    Comparison,
-    Item,
-    deepest,
-    malformed,
-)
-from kvql_server.sql.expressions.items import negated as _negated
 from kvql_server.sql.expressions.library import operators
 from kvql_server.sql.expressions.library.like import Like
 from kvql_server.sql.expressions.library.operand_types import TRUTH_TYPE
@@ -46,7 +46,7 @@ from kvql_server.sql.expressions.runtime import compiled_like
 from kvql_server.sql.expressions.trees import walk
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _ORDERINGS: Final[dict[int, tuple[str, str]]] = {
     pb.OP_LT: ("<", "less"), pb.OP_LE: ("<=", "less_equal"),

@@ -14,7 +14,15 @@ from typing import Final
 
 from kvql.protocol.codec import decode_values
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.sql.expressions.items import FILTER, HAS_ELSE, HAS_ESCAPE, HAS_OPERAND, OR_FIELD, VIEW_RULES, malformed
+from kvql_server.sql.expressions.code_fragments import (
+    FILTER,
+    HAS_ELSE,
+    HAS_ESCAPE,
+    HAS_OPERAND,
+    OR_FIELD,
+    VIEW_RULES,
+    malformed,
+)
 from kvql_server.sql.expressions.trees import CASTS, NAMED, NO_OPERANDS, Node, blamed
 
 _ONE: Final = frozenset({

@@ -12,9 +12,9 @@ from kvql.language.dialects import Dialect
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions import untyped
+from kvql_server.sql.expressions.code_fragments import PIECE, Item
 from kvql_server.sql.expressions.comparands import can_be_equal, name_of, path_to, unit_hint
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.items import PIECE, Item
 from kvql_server.sql.expressions.library.readings import NUMBERS, Quoted
 from kvql_server.sql.expressions.library.spellings import UNNAMED
 from kvql_server.sql.expressions.library.surprises import Comparison
@@ -30,7 +30,7 @@ from kvql_server.sql.expressions.library.twins import (
 )
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _TEXT, _BOOLEAN = frozenset({Type.TEXT}), frozenset({Type.BOOLEAN})
 _OTHER_TYPES: Final[dict[type | None, frozenset[Type]]] = {

@@ -17,14 +17,14 @@ from kvql.values.sql_types import named
 from kvql.values.texts import NULL_MARKERS
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions import own_order
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.file_times import FileTimes
 from kvql_server.sql.expressions.library.signatures import TIME
 from kvql_server.sql.expressions.trees import Node, Slot
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _PERIOD: Final = re.compile("[0-9]{4}(?:-[0-9]{2})?").fullmatch
 

@@ -29,13 +29,13 @@ from kvql_server.catalog.records import BY_MEMBERS, Field, Index, formula_in
 from kvql_server.engines.index_entries import END, NULL, PART, Definition
 from kvql_server.engines.row_layouts import Conversion, Step
 from kvql_server.model.permitted_key_ranges import prefix_end
-from kvql_server.sql.expressions import member_terms
+from kvql_server.sql.expressions import gin_index_keys
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.decoding import decoded
 from kvql_server.sql.expressions.fields import MISSING, kvql, reach, shown
 from kvql_server.sql.expressions.library import casts, json_scalars, types
 from kvql_server.sql.expressions.library.ordering import group_key, json_python, narrow_decoder
-from kvql_server.sql.expressions.partial import computed, test
+from kvql_server.sql.expressions.partial_indexes import computed, test
 
 Paths: TypeAlias = tuple[tuple[str, ...], ...]
 TermOf: TypeAlias = Callable[[str, Any], str | None]
@@ -107,16 +107,16 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
     if not (index.condition or index.nulls_equal) and {*map(len, paths)} == {1}:
         members = tuple([path[0] for path in paths])
         made = made._replace(members=members, many_terms=partial(_many_terms, conversions))
-    if not (positions := member_terms.listed(index, fields)):
+    if not (positions := gin_index_keys.listed(index, fields)):
         return made
-    term = _term_function(paths, [*spellings, *functions.items()], partial(member_terms.term, part, positions))
-    if member_terms.is_sorted(index, fields):
+    term = _term_function(paths, [*spellings, *functions.items()], partial(gin_index_keys.term, part, positions))
+    if gin_index_keys.is_sorted(index, fields):
         term = _with_members(made.term, term)
     elif index.condition:
         term = _partial(term, test(index.condition, fields, dialect))
     return made._replace(
         term=term,
-        form=_hash(f"{form} members {member_terms.VERSION} {positions}"),
+        form=_hash(f"{form} members {gin_index_keys.VERSION} {positions}"),
         many_terms=None,
         has_several=True,
         former=None if index.id.startswith(BY_MEMBERS) else made,

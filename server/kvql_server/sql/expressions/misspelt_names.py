@@ -16,9 +16,9 @@ from typing import Final
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.costing import count_steps
+from kvql_server.sql.expressions.code_fragments import NEGATED, PLACE
 from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.fields import EACH, EACH_MEMBER
-from kvql_server.sql.expressions.items import NEGATED, PLACE
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.trees import EACH_STEPS, MEMBER_STEPS, Node
 

@@ -16,10 +16,10 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import SqlType, named
 from kvql_server.sql.expressions import binder
+from kvql_server.sql.expressions.indexable_columns import family_of
 from kvql_server.sql.expressions.library import arrays
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import of_type
-from kvql_server.sql.expressions.plain_columns import family_of
 from kvql_server.sql.expressions.scope import Found, Scope
 from kvql_server.sql.expressions.trees import CASTS, Node, walk
 from kvql_server.sql.expressions.weights import COMPARISONS

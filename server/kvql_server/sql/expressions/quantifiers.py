@@ -14,8 +14,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import OF_STORED
 from kvql_server.sql.expressions import comparands, conditions, doubts, own_order, untyped
+from kvql_server.sql.expressions.code_fragments import EVERY, WIDE, Comparison, Item, deepest, malformed
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.items import EVERY, WIDE, Comparison, Item, deepest, malformed
 from kvql_server.sql.expressions.library import arrays, readings, types
 from kvql_server.sql.expressions.library.array_items import of_item, with_infinities
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, TRUTH_TYPE, of_type
@@ -26,7 +26,7 @@ from kvql_server.sql.expressions.typed_arrays import must_read
 from kvql_server.sql.expressions.weights import COMPARISONS
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _ORDERED: Final = COMPARISONS - {pb.OP_DISTINCT}
 _OPERATORS: Final = _ORDERED | {pb.OP_LIKE, pb.OP_MATCH, pb.OP_STARTS_WITH}

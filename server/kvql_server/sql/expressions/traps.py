@@ -12,16 +12,16 @@ from kvql.result import Notice, WarningNotice
 from kvql.support.patterns import lazy_pattern
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
+from kvql_server.sql.expressions.code_fragments import INSENSITIVE, Item
 from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.fields import resembles_path
-from kvql_server.sql.expressions.items import INSENSITIVE, Item
 from kvql_server.sql.expressions.library.arrays import is_array
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, Origin
 from kvql_server.sql.expressions.library.pattern_rules import POSTGRES
 from kvql_server.sql.expressions.trees import EACH_STEPS, Node
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
     from kvql_server.sql.expressions.library.operators import Skipped
 
 _ESCAPE: Final = lazy_pattern(r"\\(.)|\[:\^?(alpha|alnum|lower|upper|word|graph|print|space|blank|punct):\]", re.DOTALL)

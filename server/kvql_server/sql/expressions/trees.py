@@ -18,14 +18,14 @@ from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType
+from kvql_server.sql.expressions.code_fragments import AS_WRITTEN, EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, QUOTED, Item
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.items import AS_WRITTEN, EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, QUOTED, Item
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, source_of
 from kvql_server.sql.expressions.subquery_results import single
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 T = TypeVar("T")
 N = TypeVar("N", bound="_Tree")
@@ -124,7 +124,7 @@ class Node:
     known: Known[Any] | None = None
     """For a constant that has another value when the plan runs again: its variable."""
     view_rules: int = 0
-    """In a write through a view: the flags of the nearest border around the node (see ``view_parts``)."""
+    """In a write through a view: the flags of the nearest border around the node (see ``view_dialect_boundaries``)."""
 
     def peek(self) -> Any:
         """Return ``value`` for an estimate. The rows of the plan must not depend on it."""

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql.errors import Error
 from kvql.values import Type
 from kvql_server.sql.expressions.cast_rules import target_of
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.trees import Node
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _NO_SUCH_CAST: Final = "42846"
 _ABOUT_THE_VALUE: Final = ("22", "3F000", "42602", "42704", "42883", "42P01", _NO_SUCH_CAST)

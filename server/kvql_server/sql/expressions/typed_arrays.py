@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType
-from kvql_server.sql.expressions.items import Item, deepest
+from kvql_server.sql.expressions.code_fragments import Item, deepest
 from kvql_server.sql.expressions.library import array_items, implicit
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.library.types.base import Conversion
 from kvql_server.sql.expressions.weights import COMPARISONS
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _COMPARING: Final = COMPARISONS | {pb.OP_IN, pb.OP_BETWEEN}
 _ARRAY, _ITEM = array_items.as_array, array_items.as_item

@@ -19,8 +19,8 @@ from typing import Any, Final, TypeAlias
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions.cast_rules import Cast, scale_of
+from kvql_server.sql.expressions.code_fragments import Comparison, Item
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.items import Comparison, Item
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.trees import Node, walk
 from kvql_server.sql.expressions.weights import COMPARISONS

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.comparands import path_to
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import operators
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.library.readings import NUMBERS
@@ -21,7 +21,7 @@ from kvql_server.sql.expressions.library.twins import Twins
 from kvql_server.sql.expressions.trees import SUBQUERY, Node
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 
 class ComparedField(NamedTuple):

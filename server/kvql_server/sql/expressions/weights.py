@@ -8,7 +8,7 @@ from typing import Any, Final
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.sql.costing import LONG
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.trees import NO_OPERANDS
 
 _LIGHT: Final = NO_OPERANDS | {

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.sql.expressions.items import DISTINCT
+from kvql_server.sql.expressions.code_fragments import DISTINCT
 from kvql_server.sql.expressions.trees import Node, Nodes
 from kvql_server.sql.expressions.weights import COMPARISONS
 

@@ -16,6 +16,7 @@ from kvql.result import WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import INTEGER_MAX, INTEGER_MIN, Json, Type
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
+from kvql_server.sql.expressions.code_fragments import Item, deepest, malformed
 from kvql_server.sql.expressions.fields import (
     EACH,
     EACH_MEMBER,
@@ -30,7 +31,6 @@ from kvql_server.sql.expressions.fields import (
     spread,
     wild_depths,
 )
-from kvql_server.sql.expressions.items import Item, deepest, malformed
 from kvql_server.sql.expressions.library import arrays, glue
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, exactly
 from kvql_server.sql.expressions.library.operators import Skipped
@@ -38,7 +38,7 @@ from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.trees import Node
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 Steps: TypeAlias = tuple[str | int, ...]
 Changes: TypeAlias = list[tuple[int, Any, Any]]

@@ -14,7 +14,7 @@ from kvql import errors
 from kvql.values import Json, Type
 from kvql.values.sql_types import VECTORS
 from kvql_server.sql.expressions import calls, comparands
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import arrays, casts, functions, implicit, operand_types, sql_arrays
 from kvql_server.sql.expressions.library.arrays import array_of, item_pieces, leaves, piece_of, value_of
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
@@ -50,7 +50,7 @@ from kvql_server.sql.functions.building import build_array
 from kvql_server.sql.functions.documents import items_in, to_json
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 
 _help: Final = partial(Help, "arrays")

@@ -11,7 +11,7 @@ from kvql.values import Json, Type, type_of
 from kvql.values.json_text import is_object
 from kvql.values.sql_types import SQL_TYPES
 from kvql.values.texts import shorten
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import arrays, json_scalars
 from kvql_server.sql.expressions.library.arrays import (
     POSITION,
@@ -53,7 +53,7 @@ from kvql_server.sql.expressions.postgres.jsons import as_item
 from kvql_server.sql.functions.documents import JSONB_RESULT, define_json, items_in, to_json
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 
 _help: Final = partial(Help, "JSON")

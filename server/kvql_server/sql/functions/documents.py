@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.values import Json, Type, type_of
 from kvql.values.json_text import is_object
-from kvql_server.sql.expressions import calls, comparands, fields, values
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions import calls, comparands, fields, value_operators
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import arrays, functions, json_scalars
 from kvql_server.sql.expressions.library.arrays import POSITION, member_pieces, piece_of, text_of, value_of
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define, enter
@@ -40,7 +40,7 @@ from kvql_server.sql.expressions.postgres import conversions, jsons
 from kvql_server.sql.expressions.postgres.calls import Plain
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 
 _help: Final = partial(Help, "JSON")
@@ -135,7 +135,7 @@ def member_text(value: Any, step: str | int) -> str | None:
 
 def _member_as_text(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
     # read the field as ``->`` does, so that a document is decoded once, and a misspelt name gets its notice
-    field = values.index(builder, *calls.prepared(builder, function, operands))
+    field = value_operators.index(builder, *calls.prepared(builder, function, operands))
     return _as_text(builder, field, operands[0])
 
 
@@ -160,7 +160,7 @@ define(
 
 
 def _member(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
-    return replace(values.index(builder, *calls.prepared(builder, function, operands)), type=MEMBER_TYPE)
+    return replace(value_operators.index(builder, *calls.prepared(builder, function, operands)), type=MEMBER_TYPE)
 
 
 define(

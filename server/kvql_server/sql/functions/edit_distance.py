@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Final
 from kvql import errors
 from kvql.values import Type
 from kvql_server.sql.expressions import calls
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.signatures import TEXT, Signature
 
 if TYPE_CHECKING:
     from kvql_server.request.context import Call
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 # A statement can only be cancelled between two calls, so these limits keep each call short.
 _LENGTH_MAX: Final = 100_000

@@ -11,7 +11,7 @@ from kvql import errors
 from kvql.language.functions import Volatility
 from kvql.values import Type
 from kvql.values.texts import shorten
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.operators import joined
@@ -22,7 +22,7 @@ from kvql_server.sql.expressions.postgres.conversions import INT4, computed, sql
 from kvql_server.sql.functions.texts import AS_BYTES, BYTEA
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _help: Final = partial(Help, "texts")
 

@@ -10,14 +10,14 @@ from kvql import errors
 from kvql.language.functions import Volatility
 from kvql.values import Json, Type
 from kvql.values.enum_types import enum_in
-from kvql_server.sql.expressions.items import Item, deepest
+from kvql_server.sql.expressions.code_fragments import Item, deepest
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.operand_types import of_type
 from kvql_server.sql.expressions.library.signatures import VALUE, Signature, or_null
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _ENUM: Final = or_null(VALUE)
 

@@ -10,7 +10,7 @@ from kvql import errors
 from kvql.values import Type, type_of
 from kvql.values.sql_types import OF_STORED, SQL_TYPES
 from kvql_server.sql.expressions import branches, calls, comparands, conditions, own_order
-from kvql_server.sql.expressions.items import PIECE, WIDE, Item, deepest
+from kvql_server.sql.expressions.code_fragments import PIECE, WIDE, Item, deepest
 from kvql_server.sql.expressions.library import casts, implicit
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.operand_types import united
@@ -22,7 +22,7 @@ from kvql_server.sql.expressions.postgres.calls import Plain
 from kvql_server.sql.expressions.postgres.conversions import marked, sql_of
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 
 _help: Final = partial(Help, "any type")

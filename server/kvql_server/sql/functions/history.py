@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvql import errors
 from kvql.language.functions import Volatility
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.operand_types import TRUTH_TYPE
 from kvql_server.sql.expressions.library.signatures import BIGINT, Signature
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 AFFECTED_BY: Final = "affected_by"
 """The name of the function, and that of the variable in which a builder for commits has its ``Affected``."""

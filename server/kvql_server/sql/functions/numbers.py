@@ -29,7 +29,7 @@ from kvql.language.functions import Volatility
 from kvql.values import DECIMAL_DIGITS_MAX, EXACT, INTEGER_MAX, Type, check_decimal
 from kvql.values.limits import decimal_of, too_many_digits
 from kvql_server.sql.expressions import calls, comparands
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import functions, operators
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.operand_types import OperandType
@@ -50,7 +50,7 @@ from kvql_server.sql.expressions.postgres.conversions import (
 )
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 
 _help: Final = partial(Help, "numbers")

@@ -13,7 +13,7 @@ from kvql.values import Json, Type
 from kvql.values.sql_types import SQL_TYPES
 from kvql.values.texts import shorten
 from kvql_server.model.validation import check_pattern
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library.arrays import array_of_values
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.lengths import check_length
@@ -26,7 +26,7 @@ from kvql_server.sql.expressions.postgres.calls import Plain
 from kvql_server.sql.expressions.postgres.conversions import computed
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _help: Final = partial(Help, "regular expressions")
 TEXTS_RESULT: Final = OperandType(frozenset({Type.JSON}), Origin.SQL_ARRAY, SQL_TYPES["_text"])

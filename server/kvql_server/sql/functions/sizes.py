@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql.language.functions import Volatility
 from kvql.values import Json, Type, display, type_of
 from kvql.values.sql_types import OF_STORED, SqlType
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import arrays, types
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.signatures import VALUE, Signature
@@ -20,7 +20,7 @@ from kvql_server.sql.expressions.postgres.calls import Plain
 from kvql_server.sql.expressions.postgres.conversions import INT4, computed, is_quoted, padded, sql_of
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _HEADER: Final = 4
 _SHORT_MAX: Final = 126

@@ -14,7 +14,7 @@ from kvql.values.texts import shorten
 from kvql.values.times import is_infinite
 from kvql_server.request.running_request import check_deadline
 from kvql_server.sql.expressions import calls, file_times, traps
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.operand_types import exactly
 from kvql_server.sql.expressions.library.signatures import JSON, TEXT, TIME, Signature, either
@@ -25,7 +25,7 @@ from kvql_server.sql.functions.percent_formats import format_time, letters_in, p
 from kvql_server.sql.functions.times import is_zoned
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _FORMATS_MAX: Final = 100
 _SHORT_LENGTH: Final = 5000

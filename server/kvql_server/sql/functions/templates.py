@@ -13,7 +13,7 @@ from kvql.result import Notice
 from kvql.values import Type, zones
 from kvql.values.sql_types import SQL_TYPES
 from kvql_server.sql.expressions import calls, traps
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.signatures import FLOAT, NUMBER, TEXT, TIME, Signature
 from kvql_server.sql.expressions.postgres import conversions
@@ -25,7 +25,7 @@ from kvql_server.sql.functions.time_templates import in_exact_case, interval_tex
 from kvql_server.sql.functions.times import DATE_RESULT, FOLDED, as_time, is_interval, is_zoned, of_seconds
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _help: Final = partial(Help, "times")
 _SPECIFIER: Final = re.compile(r"%-?[YymdHIMSbBaAjFT]")

@@ -13,7 +13,7 @@ from kvql.result import Notice
 from kvql.values import Json, Type, display
 from kvql.values.texts import in_double_quotes, shorten
 from kvql_server.sql.expressions import calls, traps
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.lengths import check_length, limit_for, text_length
@@ -37,7 +37,7 @@ from kvql_server.sql.expressions.postgres.conversions import INT4, as_text, mark
 from kvql_server.sql.functions import regexps
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 
 _help: Final = partial(Help, "texts")

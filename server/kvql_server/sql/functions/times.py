@@ -22,7 +22,7 @@ from kvql.values.sql_types import SQL_TYPES
 from kvql.values.times import INFINITY, MINUS_INFINITY, clock_text, days_in_month, difference, is_infinite
 from kvql_server.request.context import STATEMENT_TIME
 from kvql_server.sql.expressions import calls, traps
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import interval_parts, operators
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.operand_types import OperandType, Origin, exactly
@@ -55,7 +55,7 @@ from kvql_server.sql.expressions.postgres.operators import moved_time
 from kvql_server.sql.functions.time_templates import JULIAN_START
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 
 _help: Final = partial(Help, "times")

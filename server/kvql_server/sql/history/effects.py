@@ -23,17 +23,17 @@ from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
 from kvql_server.model.write_metadata import ROUNDED, Facts, Kind, Path
 from kvql_server.sql.expressions import binder
+from kvql_server.sql.expressions.batch_function_builder import cells
 from kvql_server.sql.expressions.cast_rules import Cast, is_tie, scale_of
+from kvql_server.sql.expressions.code_fragments import HAS_ELSE, VIEW_RULES, Item
 from kvql_server.sql.expressions.constants import Constants
-from kvql_server.sql.expressions.generated import cells
-from kvql_server.sql.expressions.items import HAS_ELSE, VIEW_RULES, Item
 from kvql_server.sql.expressions.library.environment import OWN
 from kvql_server.sql.expressions.library.operand_types import of_type
 from kvql_server.sql.expressions.trees import EFFECT, QUERIES, VOLATILE, WILDCARDS, Node, walk
 from kvql_server.sql.expressions.typed_tree import TypedNode
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 Locate: TypeAlias = Callable[[Node], Path | None]
 """Takes a name, and returns its path if it means a part of the old row."""

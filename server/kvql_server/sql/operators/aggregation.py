@@ -17,7 +17,7 @@ from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.accumulators import Accumulator
 from kvql_server.sql.expressions.library.lengths import total_length
 from kvql_server.sql.expressions.library.surprises import note_decimals
-from kvql_server.sql.expressions.metering import may_be_long
+from kvql_server.sql.expressions.memory_metering import may_be_long
 from kvql_server.sql.expressions.trees import Node, Slot, blamed
 from kvql_server.sql.operators.base import Batches, Operator, columnar, peeked
 from kvql_server.sql.operators.batches import Batch

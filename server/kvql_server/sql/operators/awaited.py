@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.sql.expressions.restrictions import Written
+from kvql_server.sql.expressions.index_predicates import Written
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Operator, is_of_rows
 from kvql_server.sql.reading import index_choice

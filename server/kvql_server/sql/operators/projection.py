@@ -8,9 +8,9 @@ from typing import Any, Final, NamedTuple
 from kvql_server.request import time_slices
 from kvql_server.request.running_request import SEARCH_COST
 from kvql_server.sql.expressions import Item
-from kvql_server.sql.expressions.generated import row_cells
+from kvql_server.sql.expressions.batch_function_builder import row_cells
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, NULL_TYPE
-from kvql_server.sql.expressions.metering import may_be_long
+from kvql_server.sql.expressions.memory_metering import may_be_long
 from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.operators.base import Batches, Operator, columnar

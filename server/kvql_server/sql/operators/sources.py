@@ -18,9 +18,9 @@ from kvql_server.request.time_slices import single
 from kvql_server.sql.expressions import access_path, binder
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
 from kvql_server.sql.expressions.fields import shown
+from kvql_server.sql.expressions.index_predicates import Condition
 from kvql_server.sql.expressions.library import implicit, twins
 from kvql_server.sql.expressions.library.surprises import OPPOSITE, kinds_in
-from kvql_server.sql.expressions.restrictions import Condition
 from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.expressions.typed_tree import Bindings

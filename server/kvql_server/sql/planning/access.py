@@ -15,16 +15,16 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import BY_MEMBERS, Index, formula_in
-from kvql_server.sql.expressions import Builder, binder, member_terms
+from kvql_server.sql.expressions import Builder, binder, gin_index_keys
 from kvql_server.sql.expressions.access_path import EMPTY, FULL, Path, compared, intersect
+from kvql_server.sql.expressions.code_fragments import EVERY, NEGATED
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
+from kvql_server.sql.expressions.index_predicates import Condition
 from kvql_server.sql.expressions.index_terms import sortable_terms
-from kvql_server.sql.expressions.items import EVERY, NEGATED
+from kvql_server.sql.expressions.indexable_columns import compare_as_stored
 from kvql_server.sql.expressions.library import implicit
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.partial import with_all_constants
-from kvql_server.sql.expressions.plain_columns import compare_as_stored
-from kvql_server.sql.expressions.restrictions import Condition
+from kvql_server.sql.expressions.partial_indexes import with_all_constants
 from kvql_server.sql.expressions.scope import Found, type_of_field
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
 from kvql_server.sql.expressions.typed_tree import Bindings, TypedNode
@@ -223,7 +223,7 @@ def condition_of(scan: Scan, conditions: Sequence[TypedNode]) -> Condition:
     where = _of_fields(scan, conditions)
     if any(index.condition for index in record.indexes):
         where = with_all_constants(where)
-    of_members = [one for one in record.indexes if one.method and member_terms.listed(one, record.fields)]
+    of_members = [one for one in record.indexes if one.method and gin_index_keys.listed(one, record.fields)]
     if not (of_members and conditions):
         return where
     from kvql_server.sql.reading.members import with_members
@@ -408,7 +408,7 @@ def index_for(scan: Scan, node: Node) -> Index | None:
     if field is None or not scan.table.is_current or not is_stored_as_read(field):
         return None
     usable = [index for index in scan.table.record.indexes if index.paths[0] == field.path and not index.condition]
-    usable = [index for index in usable if member_terms.is_sorted(index, scan.table.record.fields)]
+    usable = [index for index in usable if gin_index_keys.is_sorted(index, scan.table.record.fields)]
     return min(usable, key=lambda index: len(index.paths), default=None)
 
 

@@ -7,8 +7,8 @@ from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions import binder
-from kvql_server.sql.expressions.plain_columns import compare_as_stored
-from kvql_server.sql.expressions.restrictions import MIRRORED, Condition
+from kvql_server.sql.expressions.index_predicates import MIRRORED, Condition
+from kvql_server.sql.expressions.indexable_columns import compare_as_stored
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, Slot, terms_of, walk
 from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.operators.awaited import Awaited

@@ -14,11 +14,11 @@ from kvql.language.names import RESERVED, exact
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.costing import count_steps
-from kvql_server.sql.expressions import view_parts, whole_rows
+from kvql_server.sql.expressions import view_dialect_boundaries, whole_rows
 from kvql_server.sql.expressions.binder import cast_of
 from kvql_server.sql.expressions.calls import unknown
+from kvql_server.sql.expressions.code_fragments import EVERY, IN_PUBLIC, OR_FIELD, malformed
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
-from kvql_server.sql.expressions.items import EVERY, IN_PUBLIC, OR_FIELD, malformed
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.scope import ARRAY
@@ -193,12 +193,14 @@ class Binder:
             node.children = [field, *node.children]
 
     def _rules_of(self, node: Node) -> Rules:
-        return view_parts.rules_in(self._builder, node.view_rules) if node.view_rules else self._builder.rules
+        return (
+            view_dialect_boundaries.rules_in(self._builder, node.view_rules) if node.view_rules else self._builder.rules
+        )
 
     def _planned(self, node: Node, names: Names) -> Planned:
         if not node.view_rules:
             return self._plan(node.step, node.at, names)
-        with view_parts.inside(self._builder, node.view_rules):
+        with view_dialect_boundaries.inside(self._builder, node.view_rules):
             planned = self._plan(node.step, node.at, names)
         planned.subquery.variants = None  # they would be planned later, under the rules of the statement
         return planned._replace(imports=[self._nodes.in_view(one, node.view_rules) for one in planned.imports])

@@ -20,7 +20,7 @@ from kvql_server.engines.peers import Grouping
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.calls import unknown
-from kvql_server.sql.expressions.items import (
+from kvql_server.sql.expressions.code_fragments import (
     AS_NAME,
     DESCENDING,
     DISTINCT,

@@ -21,10 +21,10 @@ from kvql_server.request import expiry_column
 from kvql_server.sql.costing import count_steps, expressions_of, starts, total_steps, uses
 from kvql_server.sql.expressions import encoding, whole_rows
 from kvql_server.sql.expressions.binder import preview
+from kvql_server.sql.expressions.code_fragments import AS_WRITTEN, PLACE, malformed
 from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.decoding import calls_without_window, lone, nodes_with
-from kvql_server.sql.expressions.items import AS_WRITTEN, PLACE, malformed
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.functions import Aggregate, RowFunction
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, VOLATILE, WINDOW, Node, Reference, blamed, walk

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kvql_server.sql.expressions.plain_columns import family_of
+from kvql_server.sql.expressions.indexable_columns import family_of
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.planning.names import Names, Pairs
 

@@ -9,7 +9,7 @@ from typing import Final
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.access_path import FULL
-from kvql_server.sql.expressions.items import NEGATED
+from kvql_server.sql.expressions.code_fragments import NEGATED
 from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import walk
 from kvql_server.sql.operators.aggregation import Call

@@ -14,7 +14,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.model import commit_statement_format
 from kvql_server.model.write_metadata import Path
 from kvql_server.sql.context import sql_context
-from kvql_server.sql.expressions.items import NEGATED
+from kvql_server.sql.expressions.code_fragments import NEGATED
 from kvql_server.sql.expressions.trees import VOLATILE, Node, terms_of, walk
 from kvql_server.sql.history import as_of, reads
 from kvql_server.sql.history.actions import proposes_several

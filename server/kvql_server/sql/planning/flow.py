@@ -14,7 +14,7 @@ from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType, named
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.calls import for_request, in_order
-from kvql_server.sql.expressions.items import DISTINCT, FILTER
+from kvql_server.sql.expressions.code_fragments import DISTINCT, FILTER
 from kvql_server.sql.expressions.library import casts, functions, implicit, json_scalars, types
 from kvql_server.sql.expressions.library.arrays import object_of, piece_of
 from kvql_server.sql.expressions.library.environment import OWN

@@ -10,7 +10,7 @@ from collections.abc import Container, Sequence
 from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.sql.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED
+from kvql_server.sql.expressions.code_fragments import HAS_ELSE, HAS_OPERAND, NEGATED
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, Nodes
 
 _OPERANDS_MAX: Final = 64

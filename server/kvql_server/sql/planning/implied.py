@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions import binder
-from kvql_server.sql.expressions.items import NEGATED
-from kvql_server.sql.expressions.restrictions import BRANCHES_MAX
+from kvql_server.sql.expressions.code_fragments import NEGATED
+from kvql_server.sql.expressions.index_predicates import BRANCHES_MAX
 from kvql_server.sql.expressions.trees import Node, terms_of
 from kvql_server.sql.operators.base import Context
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from kvql_server.sql.expressions.plain_columns import family_of
+from kvql_server.sql.expressions.indexable_columns import family_of
 from kvql_server.sql.operators import tables
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.leading import Leading, Narrowed, Nulls, Walk

@@ -10,7 +10,7 @@ from typing import Any
 
 from kvql.language.names import MEMBER
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.sql.expressions.restrictions import MIRRORED
+from kvql_server.sql.expressions.index_predicates import MIRRORED
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.operators.member_tables import Items, MemberTable
 from kvql_server.sql.operators.rows import Compute, Filter, Pass

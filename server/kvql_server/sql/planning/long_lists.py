@@ -8,10 +8,10 @@ from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions import binder
-from kvql_server.sql.expressions.items import EVERY, NEGATED
+from kvql_server.sql.expressions.code_fragments import EVERY, NEGATED
+from kvql_server.sql.expressions.indexable_columns import family_of
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.plain_columns import family_of
 from kvql_server.sql.expressions.trees import Node, Nodes
 
 _ITEMS_MIN: Final = 1001

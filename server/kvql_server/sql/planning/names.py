@@ -24,8 +24,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Field
 from kvql_server.catalog.view_names import Sight
+from kvql_server.sql.expressions.code_fragments import HAS_ELSE, HAS_OPERAND, NEGATED, OF_ROW
 from kvql_server.sql.expressions.comparands import note
-from kvql_server.sql.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED, OF_ROW
 from kvql_server.sql.expressions.library.operand_types import (
     AS_JSON_TYPE,
     FIELD_TYPE,

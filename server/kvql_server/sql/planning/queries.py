@@ -18,7 +18,7 @@ from kvql.values.sql_types import SqlType
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import steps_of
 from kvql_server.sql.expressions import encoding
-from kvql_server.sql.expressions.items import malformed
+from kvql_server.sql.expressions.code_fragments import malformed
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, MEMBER_TYPE, OperandType
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.operators.base import Context

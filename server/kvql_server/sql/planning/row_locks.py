@@ -9,7 +9,7 @@ from kvql import errors
 from kvql.language.full_names import own_name
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.lock_modes import STRENGTHS
-from kvql_server.sql.expressions.items import malformed
+from kvql_server.sql.expressions.code_fragments import malformed
 from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.locking import Target, locking, skipping, warn
 from kvql_server.sql.planning.clauses import Clauses

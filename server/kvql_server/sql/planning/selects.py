@@ -8,8 +8,8 @@ from typing import Final
 from kvql.result import Notice
 from kvql.support.records import NamedTuple
 from kvql_server.sql.expressions.access_path import FULL
+from kvql_server.sql.expressions.indexable_columns import family_of
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.plain_columns import family_of
 from kvql_server.sql.expressions.trees import EFFECT, ROWS, SUBQUERY, VOLATILE, WINDOW, Node, Slot, terms_of, walk
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator

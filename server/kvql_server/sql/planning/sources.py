@@ -19,8 +19,8 @@ from kvql.values.sql_types import OF_STORED
 from kvql_server.catalog.records import Field
 from kvql_server.request.context import SOURCES_MAX
 from kvql_server.sql.costing import starts
+from kvql_server.sql.expressions.code_fragments import malformed
 from kvql_server.sql.expressions.decoding import lone
-from kvql_server.sql.expressions.items import malformed
 from kvql_server.sql.expressions.library import functions, implicit
 from kvql_server.sql.expressions.library.environment import rules_of_view
 from kvql_server.sql.expressions.library.functions import RowFunction

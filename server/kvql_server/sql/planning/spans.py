@@ -11,9 +11,9 @@ from typing import Final
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Index
+from kvql_server.sql.expressions.index_predicates import MIRRORED
 from kvql_server.sql.expressions.index_terms import sortable_terms
-from kvql_server.sql.expressions.plain_columns import compare_as_stored, family_of
-from kvql_server.sql.expressions.restrictions import MIRRORED
+from kvql_server.sql.expressions.indexable_columns import compare_as_stored, family_of
 from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.operators.joins import Span

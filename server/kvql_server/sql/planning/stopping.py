@@ -8,11 +8,11 @@ from operator import eq
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Index
+from kvql_server.sql.expressions.gin_index_keys import is_sorted
+from kvql_server.sql.expressions.index_predicates import MIRRORED
 from kvql_server.sql.expressions.index_terms import sortable_terms
+from kvql_server.sql.expressions.indexable_columns import compare_as_stored
 from kvql_server.sql.expressions.library import casts
-from kvql_server.sql.expressions.member_terms import is_sorted
-from kvql_server.sql.expressions.plain_columns import compare_as_stored
-from kvql_server.sql.expressions.restrictions import MIRRORED
 from kvql_server.sql.expressions.trees import Node, Slot, terms_of
 from kvql_server.sql.operators import tables
 from kvql_server.sql.operators.base import Operator

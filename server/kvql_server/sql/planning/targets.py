@@ -17,9 +17,9 @@ from kvql_server.model import common_errors
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions import text as sql
+from kvql_server.sql.expressions.code_fragments import malformed
 from kvql_server.sql.expressions.decoding import nodes_with, tree_of
 from kvql_server.sql.expressions.fields import EACH, EACH_MEMBER, wild_depths
-from kvql_server.sql.expressions.items import malformed
 from kvql_server.sql.expressions.scope import Found, Scope, is_meant
 from kvql_server.sql.expressions.trees import EACH_STEPS, FIELDS, MEMBER_STEPS
 

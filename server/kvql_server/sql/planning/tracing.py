@@ -13,8 +13,8 @@ from typing import Final
 from kvql.support.records import NamedTuple
 from kvql.values import Type
 from kvql_server.sql.expressions import binder
+from kvql_server.sql.expressions.indexable_columns import compare_as_stored, family_of
 from kvql_server.sql.expressions.library.environment import OWN
-from kvql_server.sql.expressions.plain_columns import compare_as_stored, family_of
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Nodes, Slot, rebuilt, walk
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator

@@ -10,8 +10,8 @@ from dataclasses import replace
 from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.sql.expressions.items import NEGATED
-from kvql_server.sql.expressions.plain_columns import compare_as_stored, family_of
+from kvql_server.sql.expressions.code_fragments import NEGATED
+from kvql_server.sql.expressions.indexable_columns import compare_as_stored, family_of
 from kvql_server.sql.expressions.trees import Node, Slot, terms_of
 from kvql_server.sql.operators import tables
 from kvql_server.sql.operators.base import Context

@@ -20,8 +20,8 @@ from kvql.language.names import MEMBER
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Page
 from kvql_server.sql.expressions.access_path import FULL, Path
+from kvql_server.sql.expressions.code_fragments import HAS_ELSE
 from kvql_server.sql.expressions.decoding import lone
-from kvql_server.sql.expressions.items import HAS_ELSE
 from kvql_server.sql.expressions.misspelt_names import Program
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, SUBQUERY, WINDOW, Node, Slot
 from kvql_server.sql.operators.base import Context, Operator

@@ -15,7 +15,7 @@ layers.
 4. When a write is committed, ``engines.indexes`` changes the terms. Before that, ``engines.unique`` checks unique
    indexes.
 
-In an index ``USING gin``, a pair has a term for each member and item (``expressions.member_terms``). For ``@>``,
+In an index ``USING gin``, a pair has a term for each member and item (``expressions.gin_index_keys``). For ``@>``,
 ``sql.reading.members`` offers one search for each member of the constant, and the rarest one is read. If the first
 field can be a plain value, a pair also has an ordinary term.
 """

@@ -12,14 +12,14 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import SqlType
 from kvql_server.catalog.records import Field, Index, Namespace, formula_in
-from kvql_server.sql.expressions import Item, Scope, member_terms
+from kvql_server.sql.expressions import Item, Scope, gin_index_keys
 from kvql_server.sql.expressions.canonical import Form, Forms
 from kvql_server.sql.expressions.library import casts, functions
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.functions import Scalar
 from kvql_server.sql.expressions.library.signatures import TEXT
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.partial import bind_stored
+from kvql_server.sql.expressions.partial_indexes import bind_stored
 from kvql_server.sql.expressions.trees import Node, walk
 from kvql_server.sql.expressions.typed_tree import TypedNode
 
@@ -36,7 +36,7 @@ def indexed(record: Namespace, nodes: Sequence[TypedNode], rules: Rules) -> dict
     """Return the nodes whose texts, integers or JSON an index has, each with its path in the index."""
     members = _members(record, nodes)
     _pin(members)
-    ordinary = [one for one in record.indexes if member_terms.is_sorted(one, record.fields)]
+    ordinary = [one for one in record.indexes if gin_index_keys.is_sorted(one, record.fields)]
     return members | of_indexes(record, ordinary, nodes, rules, _has_one_term)
 
 

@@ -16,13 +16,13 @@ from kvql.values.sql_types import named
 from kvql_server.catalog.records import Index, Namespace, formula_in
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import NULL, PART, Search, entries_of
-from kvql_server.sql.expressions import Scope, index_terms, partial
+from kvql_server.sql.expressions import Scope, index_terms, partial_indexes
 from kvql_server.sql.expressions.fields import shown
+from kvql_server.sql.expressions.gin_index_keys import is_sorted, letter
+from kvql_server.sql.expressions.index_predicates import Condition, Restriction, Written, restricted
 from kvql_server.sql.expressions.library import casts, twins
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.member_terms import is_sorted, letter
 from kvql_server.sql.expressions.own_order import sortable
-from kvql_server.sql.expressions.restrictions import Condition, Restriction, Written, restricted
 from kvql_server.transaction import Transaction
 
 FOUND_MAX: Final = 8192
@@ -256,7 +256,7 @@ def repeated(record: Namespace, where: Condition, lookup: Lookup, ordering: Orde
 
     if lookup.choice is not None:
         return same_members
-    if index.condition and not partial.always_holds(index.condition, record.fields, where):
+    if index.condition and not partial_indexes.always_holds(index.condition, record.fields, where):
         return anew  # whether a partial index has all pairs depends on the constants
     used = [r.written for r in where.restrictions() if r.path in index.paths[: count + 1]]
     is_ranged = len(used) > count
@@ -334,7 +334,7 @@ def _are_unordered(equal: Sequence[Sequence[str]], rest: Sequence[Restriction]) 
 def for_order(record: Namespace, where: Condition, chosen: Lookup | None, ordering: Ordering) -> Lookup | None:
     """Return the index whose order agrees longest with ORDER BY, or None. The first fields of the index may equal
     constants in the condition. ``chosen`` is the best index for the condition alone."""
-    if any((one.name,) in ordering.fields and partial.has_other_order(one) for one in record.fields):
+    if any((one.name,) in ordering.fields and partial_indexes.has_other_order(one) for one in record.fields):
         return None
     found, fields, fitting = where.restrictions(), ordering.fields, list[Lookup]()
     raw = {
@@ -375,12 +375,12 @@ def _usable(
     if not any(index.condition or index.nulls_equal for index in indexes):
         return indexes
     has_partial = any(index.condition for index in indexes)
-    known = partial.terms(where, Scope("", record.fields), found) if has_partial else frozenset()
+    known = partial_indexes.terms(where, Scope("", record.fields), found) if has_partial else frozenset()
 
     def is_complete(index: Index) -> bool:
-        if not partial.holds(index.condition, record.fields, where.rules, known):
+        if not partial_indexes.holds(index.condition, record.fields, where.rules, known):
             return False
-        return partial.keeps_meaning(index.condition, record.fields, dialect_of(index), where.rules)
+        return partial_indexes.keeps_meaning(index.condition, record.fields, dialect_of(index), where.rules)
 
     # under NULLS NOT DISTINCT, NULL has another term than a search would have
     valued = {one.path for one in found if one.operator == pb.OP_EQ}

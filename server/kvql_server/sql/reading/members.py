@@ -18,18 +18,18 @@ from kvql.values import Json, Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Index, Namespace, formula_in
 from kvql_server.engines.index_entries import entries_of
-from kvql_server.sql.expressions import member_terms
+from kvql_server.sql.expressions import gin_index_keys
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.fields import MISSING
+from kvql_server.sql.expressions.gin_index_keys import SCALARS, has_members
+from kvql_server.sql.expressions.index_predicates import Condition, Members, Ranges, Written, equality_of, restricted
 from kvql_server.sql.expressions.index_terms import UNTIL, part
+from kvql_server.sql.expressions.indexable_columns import compare_as_stored
 from kvql_server.sql.expressions.library import arrays
 from kvql_server.sql.expressions.library.operand_types import of_type
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.library.readings import Quoted
 from kvql_server.sql.expressions.library.readings import read as read_beside
-from kvql_server.sql.expressions.member_terms import SCALARS, has_members
-from kvql_server.sql.expressions.plain_columns import compare_as_stored
-from kvql_server.sql.expressions.restrictions import Condition, Members, Ranges, Written, equality_of, restricted
 from kvql_server.sql.expressions.trees import walk
 from kvql_server.sql.expressions.typed_tree import TypedNode
 from kvql_server.sql.reading import formulas
@@ -48,7 +48,7 @@ class _Place(NamedTuple):
     def leaves(self, content: Any) -> Iterator[tuple[str, Any]]:
         for name in reversed(self.names):
             content = {name: content}
-        return member_terms.leaves(part, self.letter, content)
+        return gin_index_keys.leaves(part, self.letter, content)
 
     def ranges(self, *contents: Any) -> Ranges:
         """Return the entries of the pairs that have any leaf of these values."""
@@ -161,9 +161,9 @@ def _is_json(record: Namespace, path: _Path) -> bool:
 
 def _places(record: Namespace, usable: Sequence[Index], path: _Path) -> list[tuple[Index, _Place]]:
     return [
-        (index, _Place(member_terms.letter(at), path[len(own) :]))
+        (index, _Place(gin_index_keys.letter(at), path[len(own) :]))
         for index in usable
-        for at in member_terms.listed(index, record.fields)
+        for at in gin_index_keys.listed(index, record.fields)
         if path[: len(own := index.paths[at])] == own and (own or not formula_in(path))
     ]
 
@@ -203,11 +203,11 @@ def _among(equality: Written, place: _Place, constants: Sequence[Any]) -> list[R
 
 def _spelt(place: _Place) -> tuple[str, str]:
     [(names, leaf)] = place.leaves(None)
-    return _range(names, leaf) if leaf is MISSING else entries_of(names + member_terms.SPELT)
+    return _range(names, leaf) if leaf is MISSING else entries_of(names + gin_index_keys.SPELT)
 
 
 def _complete(place: _Place, ranges: Ranges) -> Ranges:
-    return sorted({*ranges, entries_of(place.letter + member_terms.UNLISTED)})
+    return sorted({*ranges, entries_of(place.letter + gin_index_keys.UNLISTED)})
 
 
 def _range(names: str, leaf: Any) -> tuple[str, str]:
@@ -222,7 +222,7 @@ def _containing(place: _Place, value: Any) -> list[Ranges]:
     content = json_python(value) if type(value) is Json else value
     if type(content) not in (*SCALARS, list, dict):  # a column has JSON's null in another form
         return []
-    leaves = sorted(islice(place.leaves(content), member_terms.LEAVES_MAX), key=lambda one: _commonness(one[1]))
+    leaves = sorted(islice(place.leaves(content), gin_index_keys.LEAVES_MAX), key=lambda one: _commonness(one[1]))
     return [[_range(*leaf)] for leaf in leaves[:_CHOICES_MAX]]
 
 

@@ -12,7 +12,7 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import SqlType, named
-from kvql_server.sql.expressions.items import FILTER, HAS_OPERAND, WITHIN_GROUP, Item
+from kvql_server.sql.expressions.code_fragments import FILTER, HAS_OPERAND, WITHIN_GROUP, Item
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.operand_types import OperandType, common, of_type
 from kvql_server.sql.expressions.library.signatures import ALTERNATIVE, Parameter

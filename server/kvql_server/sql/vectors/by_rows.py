@@ -17,7 +17,7 @@ from kvql_server.request.memory import weight
 from kvql_server.request.running_request import PIECE_ROWS, Work
 from kvql_server.sql.expressions import Builder, Item, Scope
 from kvql_server.sql.expressions.constants import EVERYWHERE
-from kvql_server.sql.expressions.metering import BATCH_BYTES, Meter, may_be_long
+from kvql_server.sql.expressions.memory_metering import BATCH_BYTES, Meter, may_be_long
 from kvql_server.sql.expressions.runtime import length_of
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.concatenation import GrowingVector

@@ -16,13 +16,13 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, sql_types, to_micros, type_of
 from kvql.values.json_text import JSON_NULL
 from kvql_server.request.running_request import Work
-from kvql_server.sql.expressions import Builder, Item, branches, comparands, doubts, untyped, values
-from kvql_server.sql.expressions.items import EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD
+from kvql_server.sql.expressions import Builder, Item, branches, comparands, doubts, untyped, value_operators
+from kvql_server.sql.expressions.code_fragments import EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD
+from kvql_server.sql.expressions.index_predicates import MIRRORED
 from kvql_server.sql.expressions.library import arrays, casts, functions, json_scalars, twins
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, exactly
 from kvql_server.sql.expressions.library.signatures import ARRAY
-from kvql_server.sql.expressions.restrictions import MIRRORED
 from kvql_server.sql.expressions.runtime import ttl_of
 from kvql_server.sql.expressions.scope import FIELDS, type_of_field
 from kvql_server.sql.expressions.trees import VOLATILE, Node, Reference
@@ -207,7 +207,7 @@ class Program:
             return field
 
         def converted(builder: Builder, given: list[Item]) -> Item:
-            return values.declared(builder, given[0], declared)
+            return value_operators.declared(builder, given[0], declared)
 
         operand = field, Item("", type=FIELD_TYPE)
         kernel = (

@@ -20,7 +20,7 @@ import numpy as np
 from kvql.values.json_text import JSON_NULL, STORED_NULL
 from kvql_server.engines.column_cache.growing import Array
 from kvql_server.request.running_request import Work
-from kvql_server.sql.expressions import summary_fields
+from kvql_server.sql.expressions import collection_misuse_notices
 from kvql_server.sql.expressions.fields import LOOKS_MAX
 from kvql_server.sql.expressions.library.arrays import POSITION
 from kvql_server.sql.expressions.subquery_results import Failure
@@ -124,9 +124,9 @@ class Field(Term):
         """Leave the summaries of collections to the code for single rows, if they have this field. With ``as_whole``,
         do the same if this is the whole value or its size."""
         if as_whole and self._path in (("value",), ("key.size",)):
-            self._kind = Field(self._owner, ("value", summary_fields.KIND), is_reported=False)
-        elif self._path[1:] in summary_fields.FIELDS:
-            self._kind = Field(self._owner, (self._path[0], summary_fields.KIND), is_reported=False)
+            self._kind = Field(self._owner, ("value", collection_misuse_notices.KIND), is_reported=False)
+        elif self._path[1:] in collection_misuse_notices.FIELDS:
+            self._kind = Field(self._owner, (self._path[0], collection_misuse_notices.KIND), is_reported=False)
 
     async def documents(self, run: Run, active: Mask) -> Documents:
         owner, path = self._owner, self._path

@@ -26,7 +26,7 @@ from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.errors import about
 from kvql_server.sql.context import sql_context
-from kvql_server.sql.expressions import Scope, member_terms, partial
+from kvql_server.sql.expressions import Scope, gin_index_keys, partial_indexes
 from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.statements import formats
 from kvql_server.statements.admin import options
@@ -69,11 +69,13 @@ async def _new_index(schema: Schema, record: Namespace) -> Index | None:
     has_formula = any(map(formula_in, paths))
     scope = Scope.of(namespace, record, call.dialect)
     condition = ""
-    if record.fields and not partial.only_compares(command.where):
+    if record.fields and not partial_indexes.only_compares(command.where):
         formats.require(call.engine, formats.INDEX_CLAUSES)
         condition = await formulas.for_index(schema, scope, command.where, is_truth=True)
     elif command.HasField("where"):
-        condition = partial.encoded(command.where, scope, call.settings.expression_steps_max, sql_context(call).places)
+        condition = partial_indexes.encoded(
+            command.where, scope, call.settings.expression_steps_max, sql_context(call).places
+        )
         if record.fields and own_name(namespace) in command.where.names:
             condition = formulas.renamed(condition, scope, "", "")
     index = _with_clauses(Index(command.name, paths, command.unique, condition), command, scope)
@@ -120,7 +122,7 @@ async def _add(schema: Schema, record: Namespace, index: Index) -> Result:
 
         await checking.validate(transaction, call, namespace, index.name)
     notices = []
-    lists_members = bool(member_terms.listed(index, record.fields))
+    lists_members = bool(gin_index_keys.listed(index, record.fields))
     if command.method not in ("", "hash") and not lists_members:
         notices.append(f"USING {short(command.method)} was ignored, and an ordinary index was created")
     if any(map(formula_in, index.paths)) and not (index.unique or lists_members):
@@ -246,7 +248,7 @@ def new_name(schema: Schema, namespace: str, record: Namespace, index: Index) ->
 def _word(path: tuple[str, ...]) -> str:
     if not formula_in(path):
         return path[-1] if path else VALUE
-    return partial.column_name(path[1])
+    return partial_indexes.column_name(path[1])
 
 
 async def _duplicated(transaction: Transaction, namespace: str, built: BuiltIndex) -> Error:

@@ -34,7 +34,7 @@ def encoded(expression: pb.Expression, now: int, field: Field, zone: str, *, has
         builder = _builder(now, field, zone)
         builder.program(expression)
         if builder.rules.dialect.infers_literal_types:
-            from kvql_server.sql.expressions.postgres.pinning import pinned
+            from kvql_server.sql.expressions.postgres.stored_time_literals import pinned
 
             expression = pinned(builder, expression, field, has_zone=has_zone)
         text = sql.text(expression)

@@ -31,7 +31,7 @@ def _compiled(table: str, expression: str, fields: tuple[Field, ...], rules: Rul
     """Each thread needs a function of its own, because this remembers the last row that it has decoded."""
     scope, condition = Scope(table, fields), decoded(expression)
     if rules.zone:  # a stored literal without an offset means UTC
-        from kvql_server.sql.expressions.postgres.pinning import pinned
+        from kvql_server.sql.expressions.postgres.stored_time_literals import pinned
 
         condition = pinned(Builder(scope, 0, _STEPS_MAX, rules=Rules(rules.dialect)), condition, None, has_zone=True)
     builder = Builder(scope, 0, _STEPS_MAX, rules=rules)

@@ -26,7 +26,7 @@ from kvql_server.sql.costing import steps_of
 from kvql_server.sql.expressions import runtime
 from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.constants import Constants, Known
-from kvql_server.sql.expressions.metering import operand_bytes_max
+from kvql_server.sql.expressions.memory_metering import operand_bytes_max
 from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning import opening

@@ -28,7 +28,7 @@ from kvql_server.sql.expressions.library.ordering import Descending, group_key, 
 from kvql_server.sql.expressions.library.spellings import is_other_date
 from kvql_server.sql.expressions.library.surprises import kind_of, kinds_in, note_decimals
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.metering import may_be_long
+from kvql_server.sql.expressions.memory_metering import may_be_long
 from kvql_server.sql.expressions.runtime import length_of
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.aggregation import Aggregate

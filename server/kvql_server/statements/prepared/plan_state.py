@@ -34,10 +34,10 @@ from kvql_server.sql.expressions import Builder
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.expressions.constants import Constants
 from kvql_server.sql.expressions.fields import Decoder, FieldPath
+from kvql_server.sql.expressions.index_predicates import Condition
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.spellings import Dates
-from kvql_server.sql.expressions.metering import Meter
-from kvql_server.sql.expressions.restrictions import Condition
+from kvql_server.sql.expressions.memory_metering import Meter
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
 from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.reading.index_choice import Lookup
@@ -58,7 +58,7 @@ _UNCHANGED: Final = frozenset({
     # only the planning changes these
     "itertools.count", "catalog.records.Field", "catalog.records.Index", "catalog.records.Namespace",
     "system.settings.Settings", "sql.type_inference.document_field_types.Members", "sql.planning.variants.Variants",
-    "sql.expressions.fields._Missing", "sql.expressions.items.Item", "sql.expressions.scope.Scope",
+    "sql.expressions.fields._Missing", "sql.expressions.code_fragments.Item", "sql.expressions.scope.Scope",
     "sql.expressions.trees.Nodes", "sql.expressions.trees.Slot", "sql.expressions.library.functions.Function",
     "sql.expressions.library.operand_types.OperandType", "sql.expressions.library.twins.Computed",
     "sql.expressions.typed_tree.TypedNode",

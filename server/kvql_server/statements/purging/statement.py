@@ -25,9 +25,9 @@ from kvql_server.engines.journal_records import LATER, Step
 from kvql_server.request.context import Call
 from kvql_server.sql import expressions
 from kvql_server.sql.expressions.access_path import FULL, Path
+from kvql_server.sql.expressions.batch_function_builder import absent
+from kvql_server.sql.expressions.collection_misuse_notices import MET_SUMMARY
 from kvql_server.sql.expressions.decoding import alternatives
-from kvql_server.sql.expressions.generated import absent
-from kvql_server.sql.expressions.summary_fields import MET_SUMMARY
 from kvql_server.sql.history import digests, erased, retention
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.statements import constraints

@@ -20,7 +20,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.memory import WIDE_CELLS, row_bytes_max, weight
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import costs, steps_of
-from kvql_server.sql.expressions.metering import row_too_large
+from kvql_server.sql.expressions.memory_metering import row_too_large
 from kvql_server.sql.operators.base import columnar, peeked
 from kvql_server.sql.operators.rows import Limit, Pass
 from kvql_server.sql.operators.sorting import Sort

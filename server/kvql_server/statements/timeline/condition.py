@@ -29,8 +29,8 @@ from kvql_server.sql import expressions
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.access_path import FULL, Path, intersect, point
+from kvql_server.sql.expressions.code_fragments import NEGATED
 from kvql_server.sql.expressions.decoding import tree_of
-from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import STARS, Node, Nodes, terms_of
 from kvql_server.sql.functions.history import (

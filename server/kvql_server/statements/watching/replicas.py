@@ -13,7 +13,7 @@ from kvql import errors
 from kvql.language.names import RESERVED
 from kvql_server.catalog.records import Field, Namespace
 from kvql_server.engines.base import Change, Commit, Page
-from kvql_server.sql.expressions import Builder, generated
+from kvql_server.sql.expressions import Builder, batch_function_builder
 from kvql_server.sql.history.commits import PURGED
 
 Row = tuple[Any, ...]
@@ -59,7 +59,7 @@ class NamedColumns:
         self._more = more
         scope = builder.scope
         items = [builder.column(scope.find((name,)), scope.columns, is_bare=True) for name in ("key", "value")]
-        self._read = generated.page_function(builder, generated.cells(builder, items))
+        self._read = batch_function_builder.page_function(builder, batch_function_builder.cells(builder, items))
 
     def initial(self, page: Page, revision: int) -> list[Row]:
         pairs = zip(self._read(page), page.entries, strict=True)

@@ -12,7 +12,7 @@ from kvql.language.dialects import KVQL, POSTGRES, Dialect, dialect_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Field, Index, Namespace, formula_in
 from kvql_server.sql.costing import count_steps, uses
-from kvql_server.sql.expressions import Scope, canonical, encoding, partial
+from kvql_server.sql.expressions import Scope, canonical, encoding, partial_indexes
 from kvql_server.sql.expressions.canonical import Form, Forms
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.library.environment import Rules
@@ -88,7 +88,7 @@ def _implies(where: pb.Expression, required: Form, form_of: Callable[[pb.Express
     except errors.Error:
         # a term that no index can have, such as a subquery, does no harm if the other terms are enough
         known = []
-        for term in terms_of(tree_of(where, 0))[: partial.STEPS_MAX]:
+        for term in terms_of(tree_of(where, 0))[: partial_indexes.STEPS_MAX]:
             with suppress(errors.Error):
                 known.append(form_of(encoding.part_of(where, term)))
         if canonical.implies(Form(pb.OP_AND, operands=tuple(known)), required):
@@ -98,8 +98,8 @@ def _implies(where: pb.Expression, required: Form, form_of: Callable[[pb.Express
 
 def _encoded(target: pb.Expression) -> str:
     """Check an expression in the target, and return it in the form in which the catalog stores those of an index."""
-    if count_steps(target) > partial.STEPS_MAX:
-        message = f"ON CONFLICT target is too complex (the limit is {partial.STEPS_MAX} operators and operands)"
+    if count_steps(target) > partial_indexes.STEPS_MAX:
+        message = f"ON CONFLICT target is too complex (the limit is {partial_indexes.STEPS_MAX} operators and operands)"
         raise errors.error(errors.TOO_COMPLEX, message)
     if uses(target, QUERIES):
         raise errors.error(errors.NOT_SUPPORTED, "cannot use subquery in index expression")
@@ -109,4 +109,4 @@ def _encoded(target: pb.Expression) -> str:
 @lru_cache(maxsize=64)
 def _form(stored: str, table: str | None, fields: tuple[Field, ...], dialect: Dialect) -> Form:
     scope = Scope(table, fields, dialect=dialect)
-    return Forms(scope, is_loose=True).of(partial.bind_stored(stored, scope, Rules(dialect)))
+    return Forms(scope, is_loose=True).of(partial_indexes.bind_stored(stored, scope, Rules(dialect)))

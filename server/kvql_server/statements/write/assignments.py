@@ -25,9 +25,9 @@ from kvql_server.model import common_errors, validation
 from kvql_server.request.context import Call
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Builder, Item, binder
+from kvql_server.sql.expressions.batch_function_builder import cells
 from kvql_server.sql.expressions.calls import call as function_call
 from kvql_server.sql.expressions.fields import kvql, plain, resembles_path, shown, with_member
-from kvql_server.sql.expressions.generated import cells
 from kvql_server.sql.expressions.library.assigning import assigned, assigned_all
 from kvql_server.sql.expressions.library.glue import Glued, unglued
 from kvql_server.sql.expressions.library.ordering import json_python

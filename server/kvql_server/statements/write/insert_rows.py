@@ -37,7 +37,7 @@ from kvql_server.sql.expressions.fields import plain
 from kvql_server.sql.expressions.library.assigning import of_member
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.metering import BATCH_BYTES
+from kvql_server.sql.expressions.memory_metering import BATCH_BYTES
 from kvql_server.sql.expressions.scope import nearest_column, retired, retired_names
 from kvql_server.sql.expressions.trees import QUERIES, Slot
 from kvql_server.sql.operators.batches import ONE_ROW

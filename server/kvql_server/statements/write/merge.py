@@ -20,7 +20,7 @@ from kvql_server.request.time_slices import aside
 from kvql_server.sql import expressions
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import total_steps
-from kvql_server.sql.expressions import Item, summary_fields
+from kvql_server.sql.expressions import Item, collection_misuse_notices
 from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.history.effects import bare, lossy_casts
@@ -179,7 +179,9 @@ class _Merge:
         async for some in rows.pieces((), self._call.work):
             if self._record.has_collections:
                 builder = self._plan.last.context.builder
-                summary_fields.note_chosen(builder, self._plan.programs, target.entries, some[target.entries])
+                collection_misuse_notices.note_chosen(
+                    builder, self._plan.programs, target.entries, some[target.entries]
+                )
             expected = len(self._changed) + some.size
             self._changed.update(some[target.keys])
             if len(self._changed) < expected:

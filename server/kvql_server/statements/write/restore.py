@@ -38,8 +38,8 @@ from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.access_path import FULL, Path, point
+from kvql_server.sql.expressions.batch_function_builder import PageFunction
 from kvql_server.sql.expressions.decoding import nodes_with
-from kvql_server.sql.expressions.generated import PageFunction
 from kvql_server.sql.expressions.misspelt_names import TRUE, Program
 from kvql_server.sql.history import as_of, erased, former_tables, reads, undo_records
 from kvql_server.sql.history.deletions import Deletions, names_deletions

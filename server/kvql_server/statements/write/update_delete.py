@@ -18,7 +18,7 @@ from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.sql import expressions
 from kvql_server.sql.costing import total_steps
-from kvql_server.sql.expressions import summary_fields
+from kvql_server.sql.expressions import collection_misuse_notices
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.planning import targets, write_plans
 from kvql_server.sql.planning.queries import Planner
@@ -124,7 +124,7 @@ class Change:
     def _note_summaries(self, rows: Batch) -> None:
         if self.record.has_collections:
             slot = self.plan.target.entries
-            summary_fields.note_chosen(self.builder, self.plan.programs, slot, rows[slot])
+            collection_misuse_notices.note_chosen(self.builder, self.plan.programs, slot, rows[slot])
 
     async def write(self, given: Page | None = None) -> int:
         """Change the pairs that ``found`` yields, and return their number."""

@@ -27,7 +27,7 @@ from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.ddl_printing.name_qualification import QUALIFIED
 from kvql_server.sql.ddl_printing.printing import Printer
 from kvql_server.sql.ddl_printing.updatable import TARGET, Passage, parsed
-from kvql_server.sql.expressions import Scope, encoding, view_parts
+from kvql_server.sql.expressions import Scope, encoding, view_dialect_boundaries
 from kvql_server.sql.expressions.decoding import is_default, lone, nodes_of, nodes_with, tree_of
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.environment import Rules
@@ -132,7 +132,7 @@ class Translation:
         # the terms outside the border can still choose keys and indexes
         terms = terms_of(root)[:_TERMS_MAX]
         portable = [encoding.part_of(where, one) for one in terms if has_one_meaning(one, self._scope, writer, own)]
-        whole = view_parts.bordered(where, own)
+        whole = view_dialect_boundaries.bordered(where, own)
         return encoding.applied(pb.OP_AND, [*portable, whole]) if portable else whole
 
     def _value(self, column: str, request: pb.Request, qualifier: str) -> pb.Expression:
@@ -146,7 +146,7 @@ class Translation:
                 own.declared, self._rules[-1]
             )
             differs = is_trimmed or (own.is_json and len({one.dialect for one in self._rules}) > 1)
-        return view_parts.bordered(expression, self._rules[-1]) if differs else expression
+        return view_dialect_boundaries.bordered(expression, self._rules[-1]) if differs else expression
 
     def restrict(self, request: pb.Request) -> None:
         """Limit a rewritten UPDATE or DELETE to the rows of the view."""

@@ -25,9 +25,9 @@ from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import Builder
 from kvql_server.sql.expressions.access_path import FULL, Path
+from kvql_server.sql.expressions.batch_function_builder import absent
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.fields import EACH, EACH_MEMBER, FieldPath, json_in, shown, wild_depths
-from kvql_server.sql.expressions.generated import absent
 from kvql_server.sql.expressions.misspelt_names import ANY, TRUE, Mention, Program, mentions
 from kvql_server.sql.expressions.scope import is_meant, source_of
 from kvql_server.sql.expressions.trees import Reference

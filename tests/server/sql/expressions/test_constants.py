@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from kvql_server.catalog.records import Field
-from kvql_server.sql.expressions import partial
+from kvql_server.sql.expressions import partial_indexes
 
 import kvql
 from kvql.compiler.expressions import compile_expression
@@ -176,6 +176,6 @@ def test_a_text_that_becomes_a_matching_time_is_a_conflict(connection, tmp_path)
 )
 def test_conditions_of_indexes_that_earlier_releases_accepted_still_work(condition, fields):
     where = compile_expression(kvql.parse(f"SELECT key WHERE {condition}")[0].where, Parameters(()))
-    holds = partial.test(partial.b64encode(where.SerializeToString()).decode(), fields)
+    holds = partial_indexes.test(partial_indexes.b64encode(where.SerializeToString()).decode(), fields)
     assert holds("k", Json('{"id": 1, "current_date": 2}'))
     assert not holds("k", Json('{"id": 2}'))

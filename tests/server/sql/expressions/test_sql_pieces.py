@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 import pytest
-from kvql_server.sql.expressions import conditions, doubts, values, writer
+from kvql_server.sql.expressions import conditions, doubts, python_code_writer, value_operators
 from kvql_server.sql.functions import general
 
 from kvql.errors import Error
@@ -81,7 +81,7 @@ def test_pieces_give_the_same_results(busy: BusyStore, monkeypatch: pytest.Monke
         ]
     whole = _answers(busy, statements)
     assert sum(isinstance(answer, tuple) for answer in whole) > len(statements) * 3 // 4
-    for module in (writer, conditions, doubts, values, general):
+    for module in (python_code_writer, conditions, doubts, value_operators, general):
         for name, small in (("PIECE", 2), ("WIDE", 1), ("DEPTH_MAX", 3), ("SOURCE_MAX", 30)):
             if hasattr(module, name):
                 monkeypatch.setattr(module, name, small)

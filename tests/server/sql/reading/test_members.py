@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from kvql_server.sql.expressions import member_terms
+from kvql_server.sql.expressions import gin_index_keys
 from kvql_server.sql.operators import tables
 from kvql_server.statements.admin import indexes
 
@@ -78,9 +78,13 @@ def test_a_document_with_very_many_members_is_found():
         con.execute("CREATE INDEX ON main USING gin (value)")
         deep = json.loads('{"a":' * 12 + "5" + "}" * 12)
         con.execute(
-            "PUT long ?, short ?, deep ?", [{"tags": [*range(member_terms.LEAVES_MAX + 9)]}, {"tags": [1]}, deep]
+            "PUT long ?, short ?, deep ?", [{"tags": [*range(gin_index_keys.LEAVES_MAX + 9)]}, {"tags": [1]}, deep]
         )
-        assert read(con, f"tags @> [{member_terms.LEAVES_MAX + 5}]", "main") == ("index main (value), by members", 1, 1)
+        assert read(con, f"tags @> [{gin_index_keys.LEAVES_MAX + 5}]", "main") == (
+            "index main (value), by members",
+            1,
+            1,
+        )
         assert read(con, f"value @> {json.dumps(deep)}", "main")[1:] == (2, 1)
 
 
@@ -150,7 +154,7 @@ def test_a_new_match_is_a_conflict_and_another_row_is_not(tmp_path):
 @pytest.mark.long
 def test_an_index_of_an_earlier_release_is_built_again(tmp_path, monkeypatch):
     with monkeypatch.context() as earlier, kvql.connect(tmp_path, autocommit=True) as con:
-        earlier.setattr(member_terms, "listed", lambda *_: ())
+        earlier.setattr(gin_index_keys, "listed", lambda *_: ())
         earlier.setattr(indexes, "index_id", lambda _: "0123abcd")
         fill(con, 1100)
         con.execute("CREATE INDEX ON t USING gin (labels)")

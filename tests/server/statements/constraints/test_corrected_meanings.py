@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 
 import pytest
-from kvql_server.sql.expressions import index_terms, partial
+from kvql_server.sql.expressions import index_terms, partial_indexes
 from kvql_server.sql.expressions.library import functions
 from kvql_server.statements.constraints import rows, rules
 from kvql_server.tools import check_rows
@@ -138,7 +138,7 @@ def test_an_index_that_cannot_be_compiled_leaves_the_store_usable(tmp_path, monk
     monkeypatch.setattr(functions, "find", lambda name: None if name == "upper" else find(name))
     monkeypatch.setattr(index_terms, "RELEASE", "99.0.0")
     forget_definitions()
-    partial.column_of.cache_clear()
+    partial_indexes.column_of.cache_clear()
     try:
         assert 'CONSTRAINT t: unique index "odd" is not being enforced' in run("verify", tmp_path / "store").output
         with kvql.connect(tmp_path / "store", autocommit=True) as con:
@@ -148,7 +148,7 @@ def test_an_index_that_cannot_be_compiled_leaves_the_store_usable(tmp_path, monk
             con.execute("DROP INDEX odd")
     finally:
         forget_definitions()
-        partial.column_of.cache_clear()
+        partial_indexes.column_of.cache_clear()
 
 
 @pytest.mark.parametrize(

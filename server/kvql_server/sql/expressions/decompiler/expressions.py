@@ -1,4 +1,5 @@
-"""Turn one operator back into a syntax tree. This adds subqueries, aggregates, windows and loops to ``syntax``."""
+"""Turn one operator back into a syntax tree. This adds subqueries, aggregates, windows and loops to
+``to_syntax_tree``."""
 
 from __future__ import annotations
 
@@ -10,7 +11,7 @@ from kvql.errors import Error
 from kvql.language.names import part
 from kvql.printer.words import Quoted
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.sql.expressions import items, syntax
+from kvql_server.sql.expressions import code_fragments, to_syntax_tree
 from kvql_server.sql.expressions.trees import Node
 
 Query: TypeAlias = Callable[[int], Any]
@@ -35,7 +36,7 @@ def of_node(node: Node, operands: list[Any], query: Query) -> Any:
     step = node.step
     match node.op:
         case pb.OP_COLUMN:
-            return ast.Column(tuple(map(Quoted, node.parts) if step.flags & items.QUOTED else node.parts))
+            return ast.Column(tuple(map(Quoted, node.parts) if step.flags & code_fragments.QUOTED else node.parts))
         case pb.OP_STAR | pb.OP_STAR_OF:
             return ast.Star(node.parts[0], tuple(node.parts[1:])) if node.parts else ast.Star()
         case pb.OP_ROWS:
@@ -50,9 +51,9 @@ def of_node(node: Node, operands: list[Any], query: Query) -> Any:
             return ast.Column((*operands[0].parts, part(node.name)))
         case pb.OP_SORT | pb.OP_WINDOW | pb.OP_FRAME_END:
             return _of_window(step, operands)
-        case pb.OP_CALL if step.clauses or step.flags & (items.DISTINCT | items.FILTER):
+        case pb.OP_CALL if step.clauses or step.flags & (code_fragments.DISTINCT | code_fragments.FILTER):
             return _aggregate(node, operands)
-    return syntax.of_node(node, operands)
+    return to_syntax_tree.of_node(node, operands)
 
 
 def of_change(
@@ -72,10 +73,10 @@ def _aggregate(node: Node, operands: list[Any]) -> ast.Call:
     return ast.Call(
         node.name,
         tuple(operands[: step.arity]),
-        distinct=bool(step.flags & items.DISTINCT),
-        filter=operands[step.arity] if step.flags & items.FILTER else None,
+        distinct=bool(step.flags & code_fragments.DISTINCT),
+        filter=operands[step.arity] if step.flags & code_fragments.FILTER else None,
         order_by=tuple([one for one in operands if isinstance(one, ast.Order)]),
-        within_group=bool(step.flags & items.WITHIN_GROUP),
+        within_group=bool(step.flags & code_fragments.WITHIN_GROUP),
         over=next((one for one in operands if isinstance(one, ast.Window)), None),
     )
 
@@ -83,9 +84,9 @@ def _aggregate(node: Node, operands: list[Any]) -> ast.Call:
 def _of_window(step: pb.Step, operands: list[Any]) -> ast.Order | ast.Window | ast.FrameEnd:
     """See ``Op`` in ``kvql.proto`` for the numbers."""
     if step.op == pb.OP_SORT:
-        is_said = step.flags & (items.NULLS_FIRST | items.NULLS_LAST)
-        nulls_first = bool(step.flags & items.NULLS_FIRST) if is_said else None
-        return ast.Order(operands[0], bool(step.flags & items.DESCENDING), nulls_first)
+        is_said = step.flags & (code_fragments.NULLS_FIRST | code_fragments.NULLS_LAST)
+        nulls_first = bool(step.flags & code_fragments.NULLS_FIRST) if is_said else None
+        return ast.Order(operands[0], bool(step.flags & code_fragments.DESCENDING), nulls_first)
     if step.op == pb.OP_FRAME_END:
         return ast.FrameEnd(("PRECEDING", "CURRENT ROW", "FOLLOWING")[step.argument], *operands)
     frame = None

@@ -14,7 +14,7 @@ from kvql.printer.statements import loop
 from kvql.printer.words import Verbatim
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import literal, sql_types
-from kvql_server.sql.expressions import items
+from kvql_server.sql.expressions import code_fragments
 from kvql_server.sql.expressions.decompiler import expressions
 from kvql_server.sql.expressions.library.arrays import is_array
 from kvql_server.sql.expressions.trees import QUERIES, Node, reduced
@@ -68,7 +68,7 @@ def text_of(tree: Any) -> str:
 
 
 def _constant(node: Node, query: expressions.Query, most: int) -> Any:
-    if node.step.flags & items.AS_WRITTEN and is_array(node.value):
+    if node.step.flags & code_fragments.AS_WRITTEN and is_array(node.value):
         return _printed(expressions.of_node(node, [], query), most)
     return ast.Literal(Verbatim(cut(literal(node.value), most)))
 
@@ -84,7 +84,7 @@ def _is_operator(node: Node) -> bool:
 
 def _of_node(node: Node, operands: list[Any], query: expressions.Query, most: int, *, with_values: bool) -> Any:
     op = node.op
-    if op == pb.OP_CALL and node.step.flags & items.VIEW_RULES and operands:
+    if op == pb.OP_CALL and node.step.flags & code_fragments.VIEW_RULES and operands:
         return operands[0]
     if op == pb.OP_COLUMN and node.parts[0].upper() in _UNQUOTED:
         return ast.Column((Verbatim(node.parts[0]), *node.parts[1:]))

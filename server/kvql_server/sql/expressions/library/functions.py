@@ -22,8 +22,8 @@ from kvql_server.sql.expressions.library.operand_types import NULL_TYPE, Operand
 from kvql_server.sql.expressions.library.signatures import Parameter, Signature, no_function, type_of_argument
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
-    from kvql_server.sql.expressions.items import Item
+    from kvql_server.sql.expressions.code_fragments import Item
+    from kvql_server.sql.expressions.code_generator import Builder
     from kvql_server.sql.expressions.library.environment import Rules
 
 MODULES: Final = (

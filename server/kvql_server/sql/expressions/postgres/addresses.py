@@ -11,13 +11,13 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.values import INTEGER_MAX, INTEGER_MIN, Type
 from kvql.values.sql_types import SQL_TYPES
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.types.network import interface
 from kvql_server.sql.expressions.postgres.conversions import BOOL, INT8, cast, computed, sql_of
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _INET: Final = SQL_TYPES["inet"]
 _MAC: Final = SQL_TYPES["macaddr"]

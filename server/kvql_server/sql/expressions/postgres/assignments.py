@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql.values import Json, Type
 from kvql.values.sql_types import OF_STORED, SqlType, named
 from kvql_server.catalog.records import Field
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import assigning, casts, types
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.postgres import conversions
 from kvql_server.sql.expressions.postgres.conversions import JSONS, MOMENT, UNKNOWN, computed
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _SOURCES: Final = {float: Type.FLOAT, datetime: Type.TIMESTAMP, bytes: Type.BYTES, timedelta: Type.INTERVAL}
 """The constants that can need a step. A parameter of a narrower type, such as ``date``, is inside a cast."""

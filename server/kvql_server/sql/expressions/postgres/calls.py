@@ -10,7 +10,7 @@ from kvql.language.extensions import check_not_text_search
 from kvql.language.names import CLOCKS
 from kvql.values import Json, Type
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import arrays, functions
 from kvql_server.sql.expressions.library.functions import Function, Scalar
 from kvql_server.sql.expressions.library.operand_types import OperandType, common
@@ -33,7 +33,7 @@ from kvql_server.sql.expressions.postgres.conversions import (
 )
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 Plain: TypeAlias = Callable[[list[Item]], Item]
 """Translates an operator with these operands by KVQL's own rules."""

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.values import Type, from_micros, type_of, zones
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
-from kvql_server.sql.expressions import calls, values
+from kvql_server.sql.expressions import calls, value_operators
+from kvql_server.sql.expressions.code_fragments import Item, deepest
 from kvql_server.sql.expressions.comparands import converted
-from kvql_server.sql.expressions.items import Item, deepest
 from kvql_server.sql.expressions.library import arrays, casts, functions, implicit, json_scalars, operand_types
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, MEMBER_TYPE, Origin, of_type
 from kvql_server.sql.expressions.library.readings import DAYS_FROM_NOW
@@ -22,7 +22,7 @@ from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.library.types.array_types import Array
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 BOOL, INT4, INT8, FLOAT8, TEXT, JSONB, DATE, TIME, TIMESTAMP, MOMENT, INTERVAL, UNKNOWN = (
     SQL_TYPES[name]
@@ -279,7 +279,7 @@ def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
     # the kernels for vectors know neither the smaller types nor the zone
     is_other = (own.category != "D" or bool(sql.arguments)) if sql.category == "D" else target.narrows
     builder.is_special |= is_other and not item.is_constant
-    return marked(values.cast(builder, sql.key, [item, *map(builder.constant, sql.arguments)]), sql)
+    return marked(value_operators.cast(builder, sql.key, [item, *map(builder.constant, sql.arguments)]), sql)
 
 
 def with_words_read(builder: Builder, item: Item) -> Item:

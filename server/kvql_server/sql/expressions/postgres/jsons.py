@@ -13,7 +13,7 @@ from kvql.values import Json, Type
 from kvql.values.json_text import is_json_null
 from kvql.values.sql_types import SQL_TYPES, SqlType
 from kvql_server.sql.expressions import calls, comparands, fields
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import arrays, casts, json_scalars, operators, types
 from kvql_server.sql.expressions.postgres.conversions import (
     INT4,
@@ -28,7 +28,7 @@ from kvql_server.sql.expressions.postgres.conversions import (
 )
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 Plain = Callable[[list[Item]], Item]
 

@@ -14,10 +14,10 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, zones
 from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType
 from kvql.values.times import difference
-from kvql_server.sql.expressions import comparands, conditions, values
+from kvql_server.sql.expressions import comparands, conditions, value_operators
 from kvql_server.sql.expressions.calls import call
 from kvql_server.sql.expressions.cast_rules import target_of
-from kvql_server.sql.expressions.items import (
+from kvql_server.sql.expressions.code_fragments import (
     AS_NAME,
     AS_WRITTEN,
     HAS_ELSE,
@@ -71,7 +71,7 @@ from kvql_server.sql.expressions.postgres.conversions import (
 )
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _COMPARISONS: Final[dict[int, str]] = {
     pb.OP_EQ: "=", pb.OP_NE: "<>", pb.OP_LT: "<", pb.OP_LE: "<=", pb.OP_GT: ">", pb.OP_GE: ">=", pb.OP_IN: "=",
@@ -152,7 +152,7 @@ def _cast_items(builder: Builder, items: Sequence[Item], sql: SqlType) -> Item:
     each = [_written_cast(builder, trimmed(builder, item), wanted) for item in items]
 
     def plain(operands: list[Item]) -> Item:
-        return builder.folded(values.json_array(builder, step, operands), operands)
+        return builder.folded(value_operators.json_array(builder, step, operands), operands)
 
     builder.needs_rows = True  # the code reads the items, and not the operand
     return _array(builder, step, [trimmed(builder, item) for item in each], plain)

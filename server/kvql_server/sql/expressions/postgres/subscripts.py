@@ -7,13 +7,13 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from kvql.values.sql_types import SqlType
-from kvql_server.sql.expressions.items import Item, Subscripts
+from kvql_server.sql.expressions.code_fragments import Item, Subscripts
 from kvql_server.sql.expressions.library import sql_arrays, types
 from kvql_server.sql.expressions.library.types.array_types import Array
 from kvql_server.sql.expressions.postgres.conversions import INT8, TEXT, UNKNOWN, cast, computed, sql_of
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 
 def is_array(item: Item) -> bool:

@@ -12,7 +12,7 @@ from kvql.node import Node as Syntax
 from kvql.node import changed
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
-from kvql_server.sql.expressions.items import HAS_ELSE
+from kvql_server.sql.expressions.code_fragments import HAS_ELSE
 from kvql_server.sql.expressions.library.arrays import is_array
 from kvql_server.sql.expressions.slips.base import Names, Path, Slip, counted, extended, name_of
 from kvql_server.sql.expressions.trees import Node

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import ast
 from kvql.node import Node
 from kvql.values import Json
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.fields import EACH, FieldPath
-from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.slips.base import Names, Path, Slip, checked, counted, extended, name_of, path_of
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _MIRRORED: Final = {"<": ">", "<=": ">=", ">": "<", ">=": "<=", "=": "=", "<>": "<>"}
 

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 from kvql import ast
 from kvql.language.names import RESERVED, VALUE, exact, part, short
 from kvql.node import Node
+from kvql_server.sql.expressions.code_fragments import Item, deepest
 from kvql_server.sql.expressions.fields import EACH, EACH_MEMBER, WILD_STEPS, shown, wild_depths
-from kvql_server.sql.expressions.items import Item, deepest
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 Path: TypeAlias = tuple[str | int, ...]
 

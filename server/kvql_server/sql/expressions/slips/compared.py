@@ -15,9 +15,9 @@ from kvql import ast
 from kvql.language.names import VALUE
 from kvql.node import Node, changed
 from kvql.values import Json
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.comparands import path_to
 from kvql_server.sql.expressions.fields import EACH, EACH_MEMBER
-from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library.arrays import items_of
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import group_key, json_python
@@ -25,7 +25,7 @@ from kvql_server.sql.expressions.slips.base import Names, Path, Slip, checked, c
 from kvql_server.sql.expressions.slips.literal import steps_in
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _PLACES_MAX: Final = 100
 """The number of different slips that a statement remembers. The names in objects can be data."""

@@ -19,6 +19,7 @@ from kvql.values.texts import shorten
 from kvql_server.engines.base import Page
 from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions import access_path
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.fields import (
     EACH,
     MISSING,
@@ -29,7 +30,6 @@ from kvql_server.sql.expressions.fields import (
     resembles_path,
     with_member,
 )
-from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library.arrays import items_of, texts_in
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
@@ -37,7 +37,7 @@ from kvql_server.sql.expressions.runtime import compiled_like
 from kvql_server.sql.expressions.slips.base import Names, Path, Slip, checked, counted, extended, name_of
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _STEP: Final = re.compile(r"\[(\*?|-?[0-9]{1,9})\]|([^.\[\]]+)")
 _INDEX: Final = re.compile(r"-?[0-9]{1,9}")

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import ast
 from kvql.node import Node as Syntax
 from kvql.values import Type
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.comparands import path_to
-from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library.arrays import is_array
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
@@ -22,7 +22,7 @@ from kvql_server.sql.expressions.slips.base import Names, Path, Slip, checked, c
 from kvql_server.sql.expressions.trees import Node
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 _OPEN_END: Final = 2**31 - 1
 """The parser gives a slice this end if it has none."""

@@ -18,10 +18,10 @@ from kvql_server.sql.expressions.decompiler.statements import statement_of
 from kvql_server.sql.expressions.fields import FieldPath
 from kvql_server.sql.expressions.slips import arrays, literal
 from kvql_server.sql.expressions.slips.base import Names, Slip
-from kvql_server.sql.expressions.syntax import chained
+from kvql_server.sql.expressions.to_syntax_tree import chained
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 NOTICES_MAX: Final = 20
 _HINT_MAX: Final = 8_000

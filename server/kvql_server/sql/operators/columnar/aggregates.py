@@ -19,7 +19,7 @@ from kvql_server.sql.expressions.library.accumulators import Accumulator, Truth
 from kvql_server.sql.expressions.library.lengths import total_length
 from kvql_server.sql.expressions.library.statistics import Covariance, Discrete, Spread
 from kvql_server.sql.expressions.library.sums import Sum
-from kvql_server.sql.expressions.metering import BATCH_BYTES
+from kvql_server.sql.expressions.memory_metering import BATCH_BYTES
 from kvql_server.sql.operators.aggregation import Call
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.columnar.batches import Gathering

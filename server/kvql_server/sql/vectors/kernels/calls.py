@@ -13,7 +13,7 @@ import numpy as np
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions import comparands
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.concatenation import chosen
@@ -25,7 +25,7 @@ from kvql_server.sql.vectors.kernels.comparisons import compared
 from kvql_server.sql.vectors.kinds import FLOAT, NUMBER, Coded, Mask, Typed, either, nulls_of
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 Constants: TypeAlias = dict[int, Any]
 Period: TypeAlias = Callable[[Sequence[Any]], tuple[int, int] | None]

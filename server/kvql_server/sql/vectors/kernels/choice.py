@@ -15,7 +15,7 @@ from kvql.values import Type
 from kvql.values.intervals import DAY
 from kvql.values.sql_types import SqlType
 from kvql_server.request.running_request import Work
-from kvql_server.sql.expressions.items import EVERY, INSENSITIVE, NEGATED
+from kvql_server.sql.expressions.code_fragments import EVERY, INSENSITIVE, NEGATED
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.readings import Quoted, time_in
 from kvql_server.sql.expressions.library.spellings import (

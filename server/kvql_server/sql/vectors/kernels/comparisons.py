@@ -10,7 +10,7 @@ import numpy as np
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.column_cache.growing import Array
 from kvql_server.request.running_request import Work
-from kvql_server.sql.expressions.restrictions import MIRRORED
+from kvql_server.sql.expressions.index_predicates import MIRRORED
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.dictionary import FIRST, NULL, TRUE, Words
 from kvql_server.sql.vectors.kernels import Answer, numbers

@@ -16,7 +16,7 @@ import numpy as np
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.column_cache.growing import Array
-from kvql_server.sql.expressions.items import INSENSITIVE
+from kvql_server.sql.expressions.code_fragments import INSENSITIVE
 from kvql_server.sql.expressions.library.like import ESCAPE, split
 from kvql_server.sql.vectors.dictionary import STEP, Dictionary
 

@@ -16,8 +16,8 @@ from kvql_server.catalog.records import Field
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.costing import costs, count_steps
 from kvql_server.sql.expressions import Builder, Scope, encoding
+from kvql_server.sql.expressions.code_fragments import INSENSITIVE
 from kvql_server.sql.expressions.decoding import decoded, nodes_of, nodes_with, tree_of
-from kvql_server.sql.expressions.items import INSENSITIVE
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import Rules
@@ -64,7 +64,7 @@ async def stored(
         clause = "WHERE" if what == _OF_INDEX else "CHECK"
         raise errors.error(errors.TYPE_MISMATCH, f"argument of {clause} must be type boolean")
     if schema.dialect.infers_literal_types and (field is not None or is_truth):
-        from kvql_server.sql.expressions.postgres.pinning import pinned
+        from kvql_server.sql.expressions.postgres.stored_time_literals import pinned
 
         pin = partial(pinned, builder, expression, field, has_zone=schema.has_zone)
         expression = await aside(schema.call.work, costs([expression]), pin)

@@ -19,7 +19,7 @@ from kvql_server.model import common_errors
 from kvql_server.request.key_rule import rule_of
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.metering import BATCH_BYTES
+from kvql_server.sql.expressions.memory_metering import BATCH_BYTES
 from kvql_server.statements import formats
 from kvql_server.statements.admin.tables.schema import Schema, field_of
 from kvql_server.statements.write.admission import Admission

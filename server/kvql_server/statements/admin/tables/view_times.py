@@ -26,7 +26,7 @@ from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps, expressions_of
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.decoding import nodes_of
-from kvql_server.sql.expressions.postgres.pinning import fixed_text
+from kvql_server.sql.expressions.postgres.stored_time_literals import fixed_text
 from kvql_server.sql.expressions.trees import Node, Nodes
 from kvql_server.sql.operators.base import Context
 from kvql_server.statements.read.described import planner_of

@@ -224,7 +224,7 @@ def test_an_index_whose_condition_has_a_new_meaning_is_rebuilt(tmp_path: Path, m
     with monkeypatch.context() as earlier, kvql.connect(tmp_path, autocommit=True) as con:
         earlier.setattr(index_terms, "RELEASE", "0.1.0")
         earlier.setattr("kvql_server.sql.expressions.library.arrays.texts_in", lambda text: None)
-        earlier.setattr("kvql_server.sql.expressions.partial.texts_in", lambda text: None)
+        earlier.setattr("kvql_server.sql.expressions.partial_indexes.texts_in", lambda text: None)
         con.executemany("PUT ? ?", [(f"k{n}", {"n": n, "tags": ["old"]}) for n in range(5000)])
         con.execute("CREATE UNIQUE INDEX ON main (n) WHERE tags = '{old}'")
         con.execute("""PUT text {"n": -1, "tags": "{old}"}""")

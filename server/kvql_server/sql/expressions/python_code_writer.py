@@ -11,9 +11,9 @@ from functools import partial
 from typing import Any, Final
 
 from kvql_server.sql.expressions import runtime
+from kvql_server.sql.expressions.code_fragments import DEPTH_MAX, PIECE, SOURCE_MAX, Item
 from kvql_server.sql.expressions.constants import Constants, Known
 from kvql_server.sql.expressions.execution import execute
-from kvql_server.sql.expressions.items import DEPTH_MAX, PIECE, SOURCE_MAX, Item
 
 _KEPT_STEPS: Final = 1_000
 """The maximum number of operators and operands in a statement whose compiled Python code is kept in a cache."""

@@ -1,4 +1,4 @@
-"""Let the parts of a view keep their rules inside a write that has other ones.
+"""Let the parts of a view keep their own dialect inside a write that uses another one.
 
 A write through a view contains the condition and the columns of that view. Such a part stands inside a *border*: a call
 of ``coalesce`` with one argument, whose flags name the rules. ``decoding`` copies these flags to ``Node.view_rules`` of
@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING
 from kvql.language.dialects import KVQL, POSTGRES
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions import encoding
-from kvql_server.sql.expressions.items import BY_KVQL, BY_POSTGRES, BY_SESSION, VIEW_RULES, Item, malformed
+from kvql_server.sql.expressions.code_fragments import BY_KVQL, BY_POSTGRES, BY_SESSION, VIEW_RULES, Item, malformed
 from kvql_server.sql.expressions.library import casts, json_scalars
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of, rules_of_view
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 
 def bordered(expression: pb.Expression, rules: Rules) -> pb.Expression:

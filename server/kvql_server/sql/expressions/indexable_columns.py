@@ -1,4 +1,4 @@
-"""Recognize declared columns that a query reads and compares as an index has them."""
+"""Recognize the declared columns that a query reads and compares in the same form as an index stores them."""
 
 from __future__ import annotations
 

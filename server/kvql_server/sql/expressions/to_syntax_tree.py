@@ -13,8 +13,16 @@ from kvql.printer.expressions import precedence
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.sql.expressions import decoding
+from kvql_server.sql.expressions.code_fragments import (
+    AS_WRITTEN,
+    EVERY,
+    HAS_ELSE,
+    HAS_ESCAPE,
+    HAS_OPERAND,
+    INSENSITIVE,
+    NEGATED,
+)
 from kvql_server.sql.expressions.decoding import decoded
-from kvql_server.sql.expressions.items import AS_WRITTEN, EVERY, HAS_ELSE, HAS_ESCAPE, HAS_OPERAND, INSENSITIVE, NEGATED
 from kvql_server.sql.expressions.library.arrays import is_array, items_of
 from kvql_server.sql.expressions.trees import Node, reduced
 

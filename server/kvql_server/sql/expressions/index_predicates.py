@@ -22,8 +22,8 @@ from kvql.values.json_text import JSON_NULL, is_json_null
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Index, formula_in
 from kvql_server.sql.expressions import own_order
+from kvql_server.sql.expressions.code_fragments import INSENSITIVE, NEGATED
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.items import INSENSITIVE, NEGATED
 from kvql_server.sql.expressions.library import casts, implicit, readings, twins
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType

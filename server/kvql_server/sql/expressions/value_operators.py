@@ -14,7 +14,7 @@ from kvql.values import Json, Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions import branches, comparands, conditions, fields, result_types, traps, untyped
-from kvql_server.sql.expressions.items import (
+from kvql_server.sql.expressions.code_fragments import (
     AS_WRITTEN,
     HAS_ELSE,
     HAS_OPERAND,
@@ -34,7 +34,7 @@ from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.scope import type_of_field
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 ARITHMETIC: Final[dict[int, str]] = {
     pb.OP_CONCAT: "concat", pb.OP_ADD: "add", pb.OP_SUBTRACT: "subtract", pb.OP_MULTIPLY: "multiply",

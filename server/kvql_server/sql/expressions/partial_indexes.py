@@ -23,15 +23,15 @@ from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
 from kvql_server.sql.costing import count_steps, uses
 from kvql_server.sql.expressions import binder
-from kvql_server.sql.expressions.builder import Builder
+from kvql_server.sql.expressions.code_fragments import AS_WRITTEN
+from kvql_server.sql.expressions.code_generator import Builder
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.decoding import decoded, nodes_of, tree_of
-from kvql_server.sql.expressions.items import AS_WRITTEN
+from kvql_server.sql.expressions.index_predicates import Condition, Restriction
 from kvql_server.sql.expressions.library import implicit, types
 from kvql_server.sql.expressions.library.arrays import texts_in
 from kvql_server.sql.expressions.library.casts import TRUTHS
 from kvql_server.sql.expressions.library.environment import Rules
-from kvql_server.sql.expressions.restrictions import Condition, Restriction
 from kvql_server.sql.expressions.scope import Scope
 from kvql_server.sql.expressions.trees import CASTS, terms_of, walk
 from kvql_server.sql.expressions.typed_tree import TypedNode

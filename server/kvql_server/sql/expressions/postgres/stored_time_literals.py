@@ -1,4 +1,4 @@
-"""Fix the meaning of the times in an expression that the catalog will store.
+"""Resolve the time literals of an expression before the catalog stores it, so that their meaning can't change.
 
 PostgreSQL reads a literal once, when it is declared. So ``'2025-01-10 09:00'`` keeps the zone of that session, and
 ``'now'`` its time. The catalog stores literals as texts, so these must be rewritten.
@@ -11,9 +11,9 @@ from kvql.values import Json
 from kvql.values.sql_types import SqlType
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions import binder, encoding
-from kvql_server.sql.expressions.builder import Builder
+from kvql_server.sql.expressions.code_fragments import Item
+from kvql_server.sql.expressions.code_generator import Builder
 from kvql_server.sql.expressions.decoding import nodes_of
-from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.postgres import conversions

@@ -1,7 +1,7 @@
 """Long computed values take little memory: a statement gets smaller batches, spills, or is refused."""
 
 import pytest
-from kvql_server.sql.expressions.metering import BATCH_BYTES, Meter
+from kvql_server.sql.expressions.memory_metering import BATCH_BYTES, Meter
 from kvql_server.system.accounts import Account
 from kvql_server.system.settings import Settings
 

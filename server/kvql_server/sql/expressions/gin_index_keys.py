@@ -1,4 +1,4 @@
-"""Compute the terms of an index ``USING gin``: one for each member and item of a document or array, at any depth.
+"""Compute the keys (*terms*) of a GIN index: one for each member and item of a document or array, at any depth.
 
 A term has a letter for the indexed field, the names that lead to the member, and its value. Each is a part as in
 ``index_terms``. Positions in arrays are left out. So ``{"a": [1, {"b": 2}]}`` has the terms ``a, 1`` and ``a, b, 2``,
@@ -25,7 +25,7 @@ from kvql_server.engines.index_entries import END, NULL, PART
 from kvql_server.sql.expressions.fields import MISSING
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.partial import column_of
+from kvql_server.sql.expressions.partial_indexes import column_of
 
 Part: TypeAlias = Callable[[Any], str]
 """``index_terms.part``."""

@@ -1,4 +1,4 @@
-"""Create Python functions from the Python code into which expressions were translated. These functions process many
+"""Build Python functions from the code that was generated for expressions. These functions process many
 pairs at once."""
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from kvql.values import Type
 from kvql.values.texts import shorten
 from kvql_server.engines.base import Page
 from kvql_server.request.memory import WIDE_CELLS, row_bytes_max
-from kvql_server.sql.expressions.builder import Builder
+from kvql_server.sql.expressions.code_fragments import Item
+from kvql_server.sql.expressions.code_generator import Builder
 from kvql_server.sql.expressions.fields import IN_TEXT, FieldPath, resembles_path, shown
-from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import surprises
 from kvql_server.sql.expressions.library.operators import SKIPPED_NUMERIC_STRING
-from kvql_server.sql.expressions.metering import Meter, may_be_long
+from kvql_server.sql.expressions.memory_metering import Meter, may_be_long
 from kvql_server.sql.expressions.scope import Scope, nearest_column
 
 Row: TypeAlias = tuple[Any, ...]

@@ -1,4 +1,4 @@
-"""Report a statement that takes the summary of a collection for a document.
+"""Add a notice to a statement that treats the summary of a collection as a document.
 
 The value of a list is ``{"collection": "list", "size": 2}``. So ``size < 10`` matches it, and ``email IS NULL`` does,
 too. Any statement gets the notice if it reads a field of a summary. A write also gets it if a condition on values has
@@ -23,8 +23,8 @@ from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.trees import CASTS, Node, Slot, walk
 
 if TYPE_CHECKING:
-    from kvql_server.sql.expressions.builder import Builder
-    from kvql_server.sql.expressions.items import Item
+    from kvql_server.sql.expressions.code_fragments import Item
+    from kvql_server.sql.expressions.code_generator import Builder
     from kvql_server.sql.expressions.library.operators import Skipped
     from kvql_server.sql.expressions.misspelt_names import Program
 

@@ -1,4 +1,4 @@
-"""Count long values where generated code makes them.
+"""Account for the memory of long values at the places where generated code creates them.
 
 One value has a limited length (``library.lengths``), so memory grows only where values *wait* for others: an operand
 for the next operands, a cell for the rest of its row, and a row for the rest of its batch. Such a value passes through
@@ -24,14 +24,14 @@ from kvql.errors import Error
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.expressions.weights import long
 
 if TYPE_CHECKING:
     from kvql_server.request.context import Call
-    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.code_generator import Builder
 
 T = TypeVar("T")
 BATCH_BYTES: Final = 4 * 1024 * 1024

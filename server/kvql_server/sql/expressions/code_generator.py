@@ -35,20 +35,17 @@ from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import (
     binder,
     calls,
+    collection_misuse_notices,
     conditions,
     own_order,
     quantifiers,
     result_types,
-    summary_fields,
     traps,
     typed_arrays,
-    values,
-    view_parts,
+    value_operators,
+    view_dialect_boundaries,
 )
-from kvql_server.sql.expressions.constants import Constants, Known
-from kvql_server.sql.expressions.decoding import nodes_of
-from kvql_server.sql.expressions.fields import MISSING, Decoder, FieldPath, present
-from kvql_server.sql.expressions.items import (
+from kvql_server.sql.expressions.code_fragments import (
     AS_WRITTEN,
     CALLS_MAX,
     DISTINCT,
@@ -58,6 +55,9 @@ from kvql_server.sql.expressions.items import (
     Item,
     malformed,
 )
+from kvql_server.sql.expressions.constants import Constants, Known
+from kvql_server.sql.expressions.decoding import nodes_of
+from kvql_server.sql.expressions.fields import MISSING, Decoder, FieldPath, present
 from kvql_server.sql.expressions.library import functions, glue, operators
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
 from kvql_server.sql.expressions.library.operand_types import (
@@ -70,12 +70,12 @@ from kvql_server.sql.expressions.library.operand_types import (
 )
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.metering import ROW_BYTES_MAX, operand_bytes_max
+from kvql_server.sql.expressions.memory_metering import ROW_BYTES_MAX, operand_bytes_max
+from kvql_server.sql.expressions.python_code_writer import CodeWriter
 from kvql_server.sql.expressions.scope import ARRAY, FIELDS, Columns, Found, Scope, source_of
 from kvql_server.sql.expressions.trees import CASTS, QUERIES, WILDCARDS, Node, Reference, blamed, mark_negated, of_slot
 from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.expressions.weights import COMPARISONS, is_heavy, long
-from kvql_server.sql.expressions.writer import CodeWriter
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.untyped import ComparedField
@@ -189,7 +189,7 @@ class Builder(CodeWriter):
         self.is_new_value = False
         """Whether the operand that is being translated can become the value that SET stores."""
         self.watches_summaries = False
-        """Whether ``summary_fields`` has added its test to the code."""
+        """Whether ``collection_misuse_notices`` has added its test to the code."""
         self.reads_contents = False
         """Whether that test also applies to whole values and their sizes."""
         self.notes: list[Notice] = []
@@ -377,7 +377,7 @@ class Builder(CodeWriter):
 
     def _of_view(self, node: Node, children: list[Item]) -> Item:
         self.is_new_value = False
-        with view_parts.inside(self, node.view_rules):
+        with view_dialect_boundaries.inside(self, node.view_rules):
             return self.applied(node, children)
 
     def _may_be_text(self, items: Sequence[Item]) -> None:
@@ -411,7 +411,7 @@ class Builder(CodeWriter):
             return literal
         before, self.needs_rows = len(self.functions), False
         for position, child in enumerate(children):
-            if not child.code and not child.is_star and (position or op not in values.ARITHMETIC):
+            if not child.code and not child.is_star and (position or op not in value_operators.ARITHMETIC):
                 self.settle(child)
         if op in QUERIES:  # a planner would have replaced it
             hint = "compute the value in a separate statement"
@@ -462,7 +462,7 @@ class Builder(CodeWriter):
         if (node.name if op == pb.OP_CALL else op) in traps.SLIPPERY and self.reports_slips:
             children = traps.watched(self, node, children)
         if self.scope.has_collections:
-            children = summary_fields.watched_operands(self, node, children)
+            children = collection_misuse_notices.watched_operands(self, node, children)
         if op != pb.OP_CALL:
             if any(child.is_star for child in children):
                 raise malformed("* cannot be used as a value")
@@ -471,14 +471,14 @@ class Builder(CodeWriter):
 
                 self.wildcards = self.wildcards or wildcards.Wildcards()
                 return self.wildcards.translate(self, node, children)
-            if op == pb.OP_MODULO and values.compares_texts(self, children):
+            if op == pb.OP_MODULO and value_operators.compares_texts(self, children):
                 self.needs_rows = True
                 return self._by_rules(_CALL, _SIMILAR, children, partial(self._call, _SIMILAR, _CALL))
             if op in _BESIDE_TEXT:
                 self._may_be_text(children[1:])
             return self._by_rules(step, node.name, children, partial(self._operator, node))
         if step.flags & VIEW_RULES:
-            return view_parts.result(self, step, children)
+            return view_dialect_boundaries.result(self, step, children)
         if node.value is not None:
             return own_order.applied(self, node.value, children[0])
         if any(child.label for child in children):
@@ -520,16 +520,18 @@ class Builder(CodeWriter):
         if op == pb.OP_STAR:
             return Item("", is_star=True)
         if op == pb.OP_CAST:
-            return self.folded(values.cast(self, node.name, children), children)
+            return self.folded(value_operators.cast(self, node.name, children), children)
         if op == pb.OP_FIELD:
-            return values.index(self, children[0], self.constant(node.name))
+            return value_operators.index(self, children[0], self.constant(node.name))
         if op in (pb.OP_SORT, pb.OP_WINDOW, pb.OP_FRAME_END):
             message = f"aggregates and window functions are not allowed in {self.clause}"
             raise errors.error(
                 errors.WINDOWING, message, hint="move the function call into a subquery, and refer to its result column"
             )
         if op == pb.OP_JSON_ARRAY and node.parts and (field := self._array_field(node.parts)) is not None:
-            return (values.array_or_item if field.column == ARRAY else values.index)(self, field, children[0])
+            return (value_operators.array_or_item if field.column == ARRAY else value_operators.index)(
+                self, field, children[0]
+            )
         if op == pb.OP_STAR_OF:
             message = f"{'.'.join(node.parts)}.* is not supported in {self.clause}"
             raise errors.error(errors.NOT_SUPPORTED, message, hint="list the columns explicitly")
@@ -617,11 +619,13 @@ class Builder(CodeWriter):
         self.columns.add(found.column)
         code, kind = source_of(columns, found)
         if found.column == "key.size" and self.scope.has_collections and FIELDS not in columns:
-            code = summary_fields.watched_content(self, code, source_of(columns, found._replace(column="value"))[0])
+            code = collection_misuse_notices.watched_content(
+                self, code, source_of(columns, found._replace(column="value"))[0]
+            )
         if found.path:
             item = self.path_item(code, found.path)
             if found.declared is not None:
-                item = values.declared(self, item, found.declared)
+                item = value_operators.declared(self, item, found.declared)
         else:
             own = VALUE_TYPE if kind is None else exactly(kind)
             item = Item(code, code.count("("), own, is_key=code == "k", column=found.column)
@@ -667,8 +671,8 @@ class Builder(CodeWriter):
     def path_item(self, value: str, steps: tuple[str | int, ...]) -> Item:
         """Return the Python code that reads a field of a JSON value. ``value`` is the code that computes the JSON
         value, and ``steps`` is the path to the field inside it."""
-        is_watched = self.scope.has_collections and steps in summary_fields.FIELDS
-        document = summary_fields.watched(self, value) if is_watched else value
+        is_watched = self.scope.has_collections and steps in collection_misuse_notices.FIELDS
+        document = collection_misuse_notices.watched(self, value) if is_watched else value
         raw = f"{self.path(value, steps).name}({document})"
         return Item(f"present({raw})", document.count("(") + 2, raw=raw, location=(value, steps), type=FIELD_TYPE)
 
@@ -694,8 +698,12 @@ class Builder(CodeWriter):
             return replace(children[1], label=children[0].value.lower())
         if self.scope.has_collections and name in ("->", "->>") and len(children) == 2:
             document, step_name = children
-            if document.column == "value" and step_name.kind is str and (step_name.value,) in summary_fields.FIELDS:
-                children = [replace(document, code=summary_fields.watched(self, document.code)), step_name]
+            if (
+                document.column == "value"
+                and step_name.kind is str
+                and (step_name.value,) in collection_misuse_notices.FIELDS
+            ):
+                children = [replace(document, code=collection_misuse_notices.watched(self, document.code)), step_name]
         function = functions.find(name)
         if function is None:
             raise calls.unknown(name)
@@ -784,7 +792,11 @@ def _is_written_text(item: Item, proposed: str) -> bool:
     return is_proposed or (item.is_given and item.kind is str)
 
 
-_HANDLERS: Final[dict[int, Handler]] = {**conditions.HANDLERS, **values.HANDLERS, pb.OP_ANY: quantifiers.quantified}
+_HANDLERS: Final[dict[int, Handler]] = {
+    **conditions.HANDLERS,
+    **value_operators.HANDLERS,
+    pb.OP_ANY: quantifiers.quantified,
+}
 
 
 def _midnight(time: datetime) -> datetime:
