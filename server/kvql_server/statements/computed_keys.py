@@ -13,7 +13,7 @@ from kvql.protocol.commands import COMPUTED_KEY
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions import Scope
-from kvql_server.sql.expressions.library.glue import Glued
+from kvql_server.sql.expressions.library.json_concatenation_guard import Glued
 from kvql_server.statements.write.pair_values import value_of
 
 

@@ -13,9 +13,9 @@ from kvql.errors import Error
 from kvql.values import Type
 from kvql_server.sql.expressions import comparands, doubts, own_order, result_types
 from kvql_server.sql.expressions.code_fragments import Item
-from kvql_server.sql.expressions.library import arrays, casts, readings
+from kvql_server.sql.expressions.library import arrays, casts, operand_coercion
+from kvql_server.sql.expressions.library.operand_coercion import Quoted
 from kvql_server.sql.expressions.library.operand_types import JSON_NULL_TYPE, OperandType, Origin, united
-from kvql_server.sql.expressions.library.readings import Quoted
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
@@ -31,7 +31,7 @@ def _read(text: str, beside: OperandType) -> Any:
         if beside.is_member or (beside.stored == {Type.JSON} and not beside.is_sql_array):
             return casts.json_value(text)
         if Type.TEXT not in beside.stored:
-            value = readings.read(text, beside)
+            value = operand_coercion.read(text, beside)
             return value.other if type(value) is Quoted else value
     return arrays.json_in(text) or text
 

@@ -22,9 +22,9 @@ from kvql.values import Type
 from kvql_server.sql.expressions.code_fragments import AS_WRITTEN, EVERY, NEGATED, Comparison, Item
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.indexable_columns import family_of
-from kvql_server.sql.expressions.library import arrays, functions, readings
+from kvql_server.sql.expressions.library import arrays, functions, operand_coercion
+from kvql_server.sql.expressions.library.operand_coercion import Quoted
 from kvql_server.sql.expressions.library.ordering import group_key
-from kvql_server.sql.expressions.library.readings import Quoted
 from kvql_server.sql.expressions.scope import Scope
 from kvql_server.sql.expressions.trees import reduced, spelling_of
 from kvql_server.sql.expressions.typed_tree import TypedNode
@@ -120,7 +120,9 @@ class Forms:
         if self._is_loose:  # an operator such as #> reads '{a,b}' as an array by itself
             return _compared((arrays.texts_in(value) or value) if type(value) is str else value)
         # beside JSON, the literal '[1]' can mean an array, but '[1]'::text can't
-        is_ambiguous = beside_json and item.is_given and type(value) is str and readings.as_member(value) is not value
+        is_ambiguous = (
+            beside_json and item.is_given and type(value) is str and operand_coercion.as_member(value) is not value
+        )
         return Form(pb.OP_CONSTANT, (type(value), spelling_of(value), family_of(item.type) or item.type, is_ambiguous))
 
     def _comparison(self, comparison: Comparison, subject: Form) -> Form:

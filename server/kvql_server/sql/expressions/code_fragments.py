@@ -16,8 +16,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
+from kvql_server.sql.expressions.library.operand_coercion import Types
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, TRUTH_TYPE, OperandType
-from kvql_server.sql.expressions.library.readings import Types
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.trees import Node

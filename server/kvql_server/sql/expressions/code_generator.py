@@ -58,8 +58,9 @@ from kvql_server.sql.expressions.code_fragments import (
 from kvql_server.sql.expressions.constants import Constants, Known
 from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.fields import MISSING, Decoder, FieldPath, present
-from kvql_server.sql.expressions.library import functions, glue, operators
+from kvql_server.sql.expressions.library import functions, json_concatenation_guard, operators
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
+from kvql_server.sql.expressions.library.operand_coercion import OF_FIELD
 from kvql_server.sql.expressions.library.operand_types import (
     FIELD_TYPE,
     VALUE_TYPE,
@@ -68,7 +69,6 @@ from kvql_server.sql.expressions.library.operand_types import (
     exactly,
     of_type,
 )
-from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.memory_metering import ROW_BYTES_MAX, operand_bytes_max
 from kvql_server.sql.expressions.python_code_writer import CodeWriter
@@ -322,13 +322,17 @@ class Builder(CodeWriter):
             item = self.for_field(item, converts)
         item = traps.stored(self, item)
         known = [text.known for text in texts if text.known is not None]
-        may_spell = len(known) < len(texts) or (known and self.constants.derive(glue.spells_json, *known).value)
+        may_spell = len(known) < len(texts) or (
+            known and self.constants.derive(json_concatenation_guard.spells_json, *known).value
+        )
         if may_spell and not converts:
             # ``folded`` may have removed the variable of a constant
             codes = [text.code if text.known is None else self.variable(text.known) for text in texts]
-            item = Item(f"{self.bind(glue.spelt)}({self.spread([item.code, *codes])})", item.depth + 1)
+            item = Item(
+                f"{self.bind(json_concatenation_guard.spelt)}({self.spread([item.code, *codes])})", item.depth + 1
+            )
         if self.has_glue and Type.JSON in item.types:
-            item = Item(f"{self.bind(glue.built)}({item.code})", item.depth + 1)
+            item = Item(f"{self.bind(json_concatenation_guard.built)}({item.code})", item.depth + 1)
         return item
 
     def program(self, expression: pb.Expression, base: int | None = None) -> Item:

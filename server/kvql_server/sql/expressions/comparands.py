@@ -1,6 +1,7 @@
 """Prepare the operands of a comparison, so that each has the meaning that it has beside the others.
 
-Every operator and function that compares calls ``meet``. The rules for single values are in ``library.readings``.
+Every operator and function that compares calls ``meet``. The rules for single values are in
+``library.operand_coercion``.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ from kvql.values.json_text import JSON_NULL
 from kvql_server.sql.expressions.code_fragments import Item, types_of
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.fields import shown
-from kvql_server.sql.expressions.library import arrays, casts, implicit, json_scalars, operators, readings
+from kvql_server.sql.expressions.library import arrays, casts, implicit, json_scalars, operand_coercion, operators
+from kvql_server.sql.expressions.library.operand_coercion import NUMBERS, Quoted, Types
 from kvql_server.sql.expressions.library.operand_types import (
     FIELD_TYPE,
     JSON_NULL_TYPE,
@@ -30,7 +32,6 @@ from kvql_server.sql.expressions.library.operand_types import (
     of_type,
     united,
 )
-from kvql_server.sql.expressions.library.readings import NUMBERS, Quoted, Types
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
@@ -98,7 +99,7 @@ def _converted_for(builder: Builder, operands: Sequence[Item], *, is_ordered: bo
     if any(item.type.is_as_json for item in operands):
         return [as_json(builder, item) for item in operands]
     subject, *others = _beside_times(builder, _beside_time_texts(builder, in_days(builder, operands)))
-    as_key = partial(readings.as_key, is_ordered=is_ordered)
+    as_key = partial(operand_coercion.as_key, is_ordered=is_ordered)
     if subject.names_key:
         return [subject, *[item if item.kind in (None, str) else converted(builder, item, as_key) for item in others]]
     if subject.kind not in (None, str) and all(item.names_key for item in others):
@@ -113,7 +114,7 @@ def _asks_for_null(builder: Builder, operands: list[Item], *, is_ordered: bool) 
 
     def is_null(item: Item) -> bool:
         if item.kind is Quoted and item.known is not None and Type.JSON in item.types:
-            return builder.constants.derive(readings.is_null, item.known).value
+            return builder.constants.derive(operand_coercion.is_null, item.known).value
         return item.type.origin is Origin.JSON_NULL
 
     def is_json(item: Item) -> bool:
@@ -182,7 +183,7 @@ def _beside_times(builder: Builder, operands: Sequence[Item]) -> Sequence[Item]:
     """If one operand is a time, convert all constant texts, whichever operand they are compared with."""
     if not any(item.type.only is Type.TIMESTAMP for item in operands):
         return operands
-    as_time = partial(readings.read, beside=exactly(Type.TIMESTAMP))
+    as_time = partial(operand_coercion.read, beside=exactly(Type.TIMESTAMP))
     return [converted(builder, item, as_time) if item.kind is str else item for item in operands]
 
 
@@ -193,7 +194,7 @@ def _have_other_spellings(operands: Sequence[Item]) -> bool:
 
 
 def _as_timestamp(builder: Builder, item: Item) -> Item:
-    code = f"{builder.bind(readings.as_time)}({item.code}, skipped, {row_of(builder, item)})"
+    code = f"{builder.bind(operand_coercion.as_time)}({item.code}, skipped, {row_of(builder, item)})"
     return Item(code, item.depth + 1, exactly(Type.TIMESTAMP), column=item.column)
 
 
@@ -221,12 +222,12 @@ def wanted_by(operands: Sequence[Item]) -> OperandType:
 
 
 def _read(builder: Builder, item: Item, beside: OperandType) -> Item:
-    if not item.is_given or not readings.may_change(item.kind, beside):
+    if not item.is_given or not operand_coercion.may_change(item.kind, beside):
         return item
-    out = converted(builder, item, partial(readings.read, beside=beside))
+    out = converted(builder, item, partial(operand_coercion.read, beside=beside))
     if beside.is_member and item.known is not None and item.kind is str:
         # a text in the quotes of JSON has no other meaning
-        return replace(out, is_given=not builder.constants.derive(readings.has_quotes, item.known).value)
+        return replace(out, is_given=not builder.constants.derive(operand_coercion.has_quotes, item.known).value)
     return out
 
 
@@ -241,10 +242,10 @@ def quoted(builder: Builder, item: Item, beside: Item) -> Item:
 def _joined_constant(text: str, *, is_json: bool) -> str:
     """Beside an operand that is JSON in PostgreSQL, any JSON is meant. Beside others, only texts in quotes, objects
     and arrays are."""
-    both = readings.quoted(text, _JSON_OR_TEXT)
-    if both is not text or not (is_json or readings.has_quotes(text)):
+    both = operand_coercion.quoted(text, _JSON_OR_TEXT)
+    if both is not text or not (is_json or operand_coercion.has_quotes(text)):
         return both
-    is_plain = readings.as_member(text) is text
+    is_plain = operand_coercion.as_member(text) is text
     return text if is_plain else Quoted.of(text, Json.parse(f"[{text}]"), is_loose=is_json)
 
 
@@ -271,7 +272,7 @@ def beside_array(builder: Builder, item: Item, other: Item) -> Item | None:
     if not builder.constants.derive(_depends_on_array, item.known).value:
         return None
     builder.needs_rows = True
-    both = builder.constants.derive(partial(readings.quoted, types=_JSON_OR_TEXT), item.known)
+    both = builder.constants.derive(partial(operand_coercion.quoted, types=_JSON_OR_TEXT), item.known)
     return Item(f"{builder.bind(_fitted)}({builder.variable(both)}, v)", known=both)
 
 
@@ -281,7 +282,7 @@ def _fitted(constant: Quoted, other: Any) -> Any:
 
 
 def _depends_on_array(text: str) -> bool:
-    both = readings.quoted(text, _JSON_OR_TEXT)
+    both = operand_coercion.quoted(text, _JSON_OR_TEXT)
     return type(both) is Quoted and both.arrays is not None and both.arrays[0].text != both.arrays[1].text
 
 
@@ -320,7 +321,7 @@ def given(builder: Builder, known: Known[Any], kind: Type | None = None) -> Item
     if known.kind is not Quoted:
         return replace(builder.known(known, kind), is_given=True)
     # the code is used again only if the next constant has a second meaning of the same type
-    other = builder.constants.derive(readings.second_type, known).value
+    other = builder.constants.derive(operand_coercion.second_type, known).value
     return Item(builder.variable(known), known=known, type=OperandType(frozenset({Type.TEXT, other})), is_given=True)
 
 

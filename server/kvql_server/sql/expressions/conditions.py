@@ -38,10 +38,10 @@ from kvql_server.sql.expressions.comparands import (
 from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.library import operators
 from kvql_server.sql.expressions.library.like import Like
+from kvql_server.sql.expressions.library.operand_coercion import Quoted, meanings
 from kvql_server.sql.expressions.library.operand_types import TRUTH_TYPE
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.pattern_rules import for_operator
-from kvql_server.sql.expressions.library.readings import Quoted, meanings
 from kvql_server.sql.expressions.runtime import compiled_like
 from kvql_server.sql.expressions.trees import walk
 

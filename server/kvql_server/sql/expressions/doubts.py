@@ -1,4 +1,5 @@
-"""Add checks to the code of comparisons whose constant may be meant as another type (``library.twins``)."""
+"""Add checks to the code of comparisons whose constant may be meant as another type
+(``library.type_mismatch_detection``)."""
 
 from __future__ import annotations
 
@@ -15,10 +16,10 @@ from kvql_server.sql.expressions import untyped
 from kvql_server.sql.expressions.code_fragments import PIECE, Item
 from kvql_server.sql.expressions.comparands import can_be_equal, name_of, path_to, unit_hint
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.library.readings import NUMBERS, Quoted
-from kvql_server.sql.expressions.library.spellings import UNNAMED
+from kvql_server.sql.expressions.library.date_string_comparisons import UNNAMED
+from kvql_server.sql.expressions.library.operand_coercion import NUMBERS, Quoted
 from kvql_server.sql.expressions.library.surprises import Comparison
-from kvql_server.sql.expressions.library.twins import (
+from kvql_server.sql.expressions.library.type_mismatch_detection import (
     Computed,
     Site,
     TimeBounds,

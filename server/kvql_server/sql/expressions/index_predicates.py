@@ -24,11 +24,11 @@ from kvql_server.catalog.records import Index, formula_in
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.code_fragments import INSENSITIVE, NEGATED
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.library import casts, implicit, readings, twins
+from kvql_server.sql.expressions.library import casts, implicit, operand_coercion, type_mismatch_detection
 from kvql_server.sql.expressions.library.environment import OWN, Rules
+from kvql_server.sql.expressions.library.operand_coercion import Quoted
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType
 from kvql_server.sql.expressions.library.operators import compare
-from kvql_server.sql.expressions.library.readings import Quoted
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.runtime import compiled_like
@@ -48,7 +48,7 @@ _COMPARABLE: Final = frozenset({int, float, Decimal, str, bool, bytes, datetime,
 
 
 _NOT_SHORT_SCALAR: Final = lazy_pattern(r"[\[{]|[-.\d]{30,}$|[-.\d]+[eE][-+]?\d+$")
-"""Matches the texts of JSON values that ``twins`` may not find."""
+"""Matches the texts of JSON values that ``type_mismatch_detection`` may not find."""
 _JSONB: Final = named("jsonb")
 
 
@@ -77,8 +77,8 @@ class Restriction(NamedTuple):
     allows_others: bool = False
     """Whether values of another type than the constants can satisfy it, too, as a text can beside a time."""
     doubted: tuple[Any, ...] = ()
-    """Values that do not satisfy it, but for which the statement has a notice (``library.twins``). For a range, these
-    are its ends if they must be further apart."""
+    """Values that do not satisfy it, but for which the statement has a notice (``library.type_mismatch_detection``).
+    For a range, these are its ends if they must be further apart."""
     then: Restriction | None = None
     """See ``Written.then``."""
 
@@ -343,10 +343,10 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
         if field.type.declared is not None and field.type.declared.name == "bpchar":
             values = [values[0].rstrip(" ")]  # the spaces may be padding, which an index lacks
     if op == pb.OP_EQ:
-        doubted = tuple(twins.doubted(values)) if has_twins else ()
-        return [Restriction(field.path, op, tuple(readings.meanings(values)), written, False, doubted)]
+        doubted = tuple(type_mismatch_detection.doubted(values)) if has_twins else ()
+        return [Restriction(field.path, op, tuple(operand_coercion.meanings(values)), written, False, doubted)]
     if op in _RANGES and has_twins and is_misleading(op, values):
-        low, high = [one[:10] if twins.time_of(one) else None for one in (values[0], values[-1])]
+        low, high = [one[:10] if type_mismatch_detection.time_of(one) else None for one in (values[0], values[-1])]
         ends = low or values[0], high + "U" if high else values[-1]  # these include all texts of the day
         return [Restriction(field.path, op, tuple(values), written, doubted=ends)]
     if written.then is not None and not has_twins:
@@ -373,7 +373,7 @@ def _without_padding(op: int, values: list[Any], column: OperandType) -> tuple[i
 
 def _of_json(written: Written, constants: Sequence[Any]) -> list[Restriction]:
     """Return the restriction to some values of ``jsonb``."""
-    values = readings.meanings(constants)
+    values = operand_coercion.meanings(constants)
     if any(type(one) not in (str, int, Decimal, bool, Json) or is_json_null(one) for one in values):
         return []  # the dialects differ on JSON's null
     return [Restriction(written.field.path, pb.OP_EQ, tuple(values), written)]
@@ -383,13 +383,13 @@ def _of_texts(written: Written, texts: Sequence[Any]) -> list[Restriction]:
     """Return the restriction to the values for which ``->>`` gives one of these texts: 5 and '5' give the same."""
     if not all(type(one) is str and not _NOT_SHORT_SCALAR.match(one) for one in texts):
         return []
-    return [Restriction(written.field.path, pb.OP_EQ, (*texts, *twins.doubted(texts)), written)]
+    return [Restriction(written.field.path, pb.OP_EQ, (*texts, *type_mismatch_detection.doubted(texts)), written)]
 
 
 def is_misleading(op: int, constants: Sequence[Any]) -> bool:
     """Return whether a constant is a time that compares wrongly with texts of its day in JSON's usual spelling."""
     *first, last = constants
     if op in (pb.OP_EQ, pb.OP_IN):
-        return any(twins.is_misleading(one, includes_equal=True) for one in constants)
-    is_wrong = twins.is_misleading(last, includes_equal=op not in (pb.OP_LT, pb.OP_GE))
-    return is_wrong or any(twins.is_misleading(one, includes_equal=False) for one in first)
+        return any(type_mismatch_detection.is_misleading(one, includes_equal=True) for one in constants)
+    is_wrong = type_mismatch_detection.is_misleading(last, includes_equal=op not in (pb.OP_LT, pb.OP_GE))
+    return is_wrong or any(type_mismatch_detection.is_misleading(one, includes_equal=False) for one in first)

@@ -16,11 +16,11 @@ from kvql.values.sql_types import OF_STORED
 from kvql_server.sql.expressions import comparands, conditions, doubts, own_order, untyped
 from kvql_server.sql.expressions.code_fragments import EVERY, WIDE, Comparison, Item, deepest, malformed
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.library import arrays, readings, types
+from kvql_server.sql.expressions.library import arrays, operand_coercion, types
 from kvql_server.sql.expressions.library.array_items import of_item, with_infinities
+from kvql_server.sql.expressions.library.operand_coercion import OF_FIELD
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, TRUTH_TYPE, of_type
 from kvql_server.sql.expressions.library.ordering import group_key
-from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.subquery_results import array_items
 from kvql_server.sql.expressions.typed_arrays import must_read
 from kvql_server.sql.expressions.weights import COMPARISONS
@@ -67,7 +67,9 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         return _loop(builder, comparison, values[0], items, among.rows[0], every)
     if is_membership and (changing := _changing(builder, among.known, values[0].types)):
         return conditions.in_(builder, pb.Step(op=pb.OP_IN, flags=int(every)), [values[0], *changing])
-    listed = readings.listed(among.value, values[0].types) if among.is_constant and among.value is not None else None
+    listed = (
+        operand_coercion.listed(among.value, values[0].types) if among.is_constant and among.value is not None else None
+    )
     has_floats = op in _ORDERED and _compares_number_with_floats(builder, values[0], among)
     if listed and has_floats:
         listed = with_infinities(listed)
@@ -144,7 +146,7 @@ def _of_all_dimensions(items: list[Any] | None) -> list[Any] | None:
     return arrays.leaves(arrays.array_of_values(items))
 
 
-def _changing(builder: Builder, array: Known[Any] | None, types: readings.Types) -> list[Item]:
+def _changing(builder: Builder, array: Known[Any] | None, types: operand_coercion.Types) -> list[Item]:
     """Return the items of an array that is another one in each execution, if they are a few integers or texts."""
     if array is None or array.is_fixed or array.kind is type(None):
         return []
@@ -154,8 +156,8 @@ def _changing(builder: Builder, array: Known[Any] | None, types: readings.Types)
     return [comparands.given(builder, derive(itemgetter(at), items)) for at in range(count)]
 
 
-def _padded(types: readings.Types, array: Any) -> list[Any]:
-    items = readings.listed(array, types) or []
+def _padded(types: operand_coercion.Types, array: Any) -> list[Any]:
+    items = operand_coercion.listed(array, types) or []
     if len(items) > _PADDED[-1] or {*map(type, items)} not in ({int}, {str}):
         return []
     return items + items[-1:] * (next(size for size in _PADDED if size >= len(items)) - len(items))

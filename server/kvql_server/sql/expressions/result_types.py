@@ -13,6 +13,7 @@ from typing import Final
 
 from kvql.values import Type
 from kvql.values.sql_types import SqlType
+from kvql_server.sql.expressions.library.operand_coercion import ANY, NUMBERS, Types
 from kvql_server.sql.expressions.library.operand_types import (
     ANY_TYPE,
     AS_JSON_TYPE,
@@ -25,7 +26,6 @@ from kvql_server.sql.expressions.library.operand_types import (
     exactly,
     of_type,
 )
-from kvql_server.sql.expressions.library.readings import ANY, NUMBERS, Types
 
 # ── arithmetic ────────────────────────────────────────────────────────────────────────────────────────────────────
 

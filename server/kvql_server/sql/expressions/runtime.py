@@ -14,7 +14,7 @@ from kvql_server.engines.row_layouts import shown_revision
 from kvql_server.model import validation
 from kvql_server.model.validation import is_head
 from kvql_server.sql.expressions import fields
-from kvql_server.sql.expressions.library import glue, operators, readings
+from kvql_server.sql.expressions.library import json_concatenation_guard, operand_coercion, operators
 from kvql_server.sql.expressions.library.like import Like
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import group_key
@@ -121,7 +121,8 @@ NAMES: Final[dict[str, Any]] = {
     "negate": operators.negate, "plus": operators.plus, "concat": operators.concat,
     "concat_all": operators.concat_all, "chain": operators.chain,
     "present": fields.present, "MISSING": fields.MISSING, "index": fields.index, "json_object": fields.json_object,
-    "json_array": fields.json_array, "aligned": readings.aligned, "as_time": readings.as_time, "glue": glue.glue,
+    "json_array": fields.json_array, "aligned": operand_coercion.aligned, "as_time": operand_coercion.as_time,
+    "glue": json_concatenation_guard.glue,
     "field_or": fields.field_or, "array_or_item": fields.array_or_item, "concat_arrays": operators.concat_arrays,
     "concat_blank": operators.concat_blank,
 }  # fmt: skip

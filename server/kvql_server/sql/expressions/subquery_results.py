@@ -12,10 +12,10 @@ from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, type_of
 from kvql_server.sql.expressions.library.arrays import items_of
+from kvql_server.sql.expressions.library.date_string_comparisons import Dates
+from kvql_server.sql.expressions.library.operand_coercion import meanings, time_in
 from kvql_server.sql.expressions.library.operators import Skipped, equal
 from kvql_server.sql.expressions.library.ordering import group_key, order_key
-from kvql_server.sql.expressions.library.readings import meanings, time_in
-from kvql_server.sql.expressions.library.spellings import Dates
 from kvql_server.sql.expressions.library.surprises import kinds_in
 
 

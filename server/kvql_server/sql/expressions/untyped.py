@@ -14,10 +14,10 @@ from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.comparands import path_to
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.library import operators
+from kvql_server.sql.expressions.library.operand_coercion import NUMBERS
 from kvql_server.sql.expressions.library.operand_types import OperandType
-from kvql_server.sql.expressions.library.readings import NUMBERS
 from kvql_server.sql.expressions.library.surprises import Comparison, Division, Operand
-from kvql_server.sql.expressions.library.twins import Twins
+from kvql_server.sql.expressions.library.type_mismatch_detection import Twins
 from kvql_server.sql.expressions.trees import SUBQUERY, Node
 
 if TYPE_CHECKING:

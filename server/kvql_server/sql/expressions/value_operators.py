@@ -27,9 +27,9 @@ from kvql_server.sql.expressions.code_fragments import (
     malformed,
 )
 from kvql_server.sql.expressions.library import arrays, casts, operators
-from kvql_server.sql.expressions.library.glue import glue
+from kvql_server.sql.expressions.library.json_concatenation_guard import glue
+from kvql_server.sql.expressions.library.operand_coercion import NUMBERS, time_in
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, MEMBER_TYPE, VALUE_TYPE, Origin, exactly
-from kvql_server.sql.expressions.library.readings import NUMBERS, time_in
 from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.scope import type_of_field
 

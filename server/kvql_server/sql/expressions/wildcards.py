@@ -31,7 +31,7 @@ from kvql_server.sql.expressions.fields import (
     spread,
     wild_depths,
 )
-from kvql_server.sql.expressions.library import arrays, glue
+from kvql_server.sql.expressions.library import arrays, json_concatenation_guard
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, exactly
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
@@ -76,7 +76,7 @@ def note_skipped(skipped: Skipped, steps: Steps, wild: str | int) -> None:
 
 def added_size(size: int, value: Any) -> int:
     """Add the length of a new value to that of the earlier ones. Raise 22023 before many copies fill the memory."""
-    if type(value) is glue.Glued:
+    if type(value) is json_concatenation_guard.Glued:
         value = value.value
     if type(value) is Json:
         size += len(value.text)
@@ -234,7 +234,11 @@ class Wildcards:
         builder.constants.is_reusable = False  # the code refers to the request
         builder.extra += 100
         test = builder.placed(condition[0], "bool").truth if condition else "True"
-        code = f"{builder.bind(glue.spelt)}({new.code}, {new.code})" if new.is_given and new.kind is str else new.code
+        code = (
+            f"{builder.bind(json_concatenation_guard.spelt)}({new.code}, {new.code})"
+            if new.is_given and new.kind is str
+            else new.code
+        )
         path = builder.path(value, steps, WildPath)
         current = builder.bind(self.current)
         lines = [

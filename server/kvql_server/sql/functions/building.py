@@ -25,9 +25,9 @@ from kvql_server.sql.expressions.library.arrays import (
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.json_scalars import contains_json
 from kvql_server.sql.expressions.library.lengths import check_length, limit_for, text_length
+from kvql_server.sql.expressions.library.operand_coercion import OF_FIELD
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType, Origin
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.signatures import (
     ARRAY,
     BOOLEAN,

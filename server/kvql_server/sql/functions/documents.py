@@ -21,9 +21,9 @@ from kvql_server.sql.expressions.library import arrays, functions, json_scalars
 from kvql_server.sql.expressions.library.arrays import POSITION, member_pieces, piece_of, text_of, value_of
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define, enter
 from kvql_server.sql.expressions.library.lengths import check_length, text_length
+from kvql_server.sql.expressions.library.operand_coercion import OF_FIELD, meanings
 from kvql_server.sql.expressions.library.operand_types import MEMBER_TYPE, Origin, exactly
 from kvql_server.sql.expressions.library.ordering import has_item, json_python
-from kvql_server.sql.expressions.library.readings import OF_FIELD, meanings
 from kvql_server.sql.expressions.library.signatures import (
     BOOLEAN,
     DOCUMENT,

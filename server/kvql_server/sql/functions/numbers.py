@@ -32,9 +32,9 @@ from kvql_server.sql.expressions import calls, comparands
 from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import functions, operators
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
+from kvql_server.sql.expressions.library.operand_coercion import NUMBERS
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.library.operators import scale_of
-from kvql_server.sql.expressions.library.readings import NUMBERS
 from kvql_server.sql.expressions.library.signatures import DECIMAL, FLOAT, INTEGER, NUMBER, Parameter, Signature, alike
 from kvql_server.sql.expressions.postgres.calls import Plain
 from kvql_server.sql.expressions.postgres.conversions import (

@@ -15,7 +15,7 @@ from kvql_server.request.memory import WIDE_CELLS, row_bytes_max, weight
 from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.sql.expressions import Item, binder
 from kvql_server.sql.expressions.batch_function_builder import cells, counted
-from kvql_server.sql.expressions.library.readings import Quoted
+from kvql_server.sql.expressions.library.operand_coercion import Quoted
 from kvql_server.sql.expressions.memory_metering import BATCH_BYTES, Meter, may_be_long, row_too_large
 from kvql_server.sql.expressions.trees import EFFECT, Node, Slot
 from kvql_server.sql.expressions.typed_tree import Bindings

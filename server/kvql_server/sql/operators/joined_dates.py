@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
-from kvql_server.sql.expressions.library.spellings import Dates, is_other_date, starts_as_date
-from kvql_server.sql.expressions.library.twins import Computed
+from kvql_server.sql.expressions.library.date_string_comparisons import Dates, is_other_date, starts_as_date
+from kvql_server.sql.expressions.library.type_mismatch_detection import Computed
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.batches import Batch

@@ -27,7 +27,7 @@ from kvql_server.request.running_request import PIECE_ROWS, Work
 from kvql_server.request.time_slices import SEARCHED_BYTES
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.library import functions
-from kvql_server.sql.expressions.library.readings import time_in
+from kvql_server.sql.expressions.library.operand_coercion import time_in
 from kvql_server.sql.expressions.runtime import length_of
 from kvql_server.sql.expressions.traps import searched
 from kvql_server.sql.expressions.trees import Node, Slot, blamed

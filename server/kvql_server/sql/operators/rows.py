@@ -13,7 +13,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.request.memory import Memory, Overflow
 from kvql_server.sql.expressions.comparands import name_of
-from kvql_server.sql.expressions.library.readings import NUMBERS
+from kvql_server.sql.expressions.library.operand_coercion import NUMBERS
 from kvql_server.sql.expressions.library.surprises import Comparison
 from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.expressions.untyped import Name

@@ -19,7 +19,7 @@ from kvql_server.sql.expressions import access_path, binder
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.index_predicates import Condition
-from kvql_server.sql.expressions.library import implicit, twins
+from kvql_server.sql.expressions.library import implicit, type_mismatch_detection
 from kvql_server.sql.expressions.library.surprises import OPPOSITE, kinds_in
 from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import Node, Slot
@@ -383,7 +383,7 @@ def part_for(index: Index, result: Any, use: int) -> Lookup | None:
     values = keys_in(result, use, int)
     if values is None or len(values) > VALUES_MAX:
         return None
-    return for_values(index, [*values, *twins.doubted([one for one in values if one is not None])])
+    return for_values(index, [*values, *type_mismatch_detection.doubted([one for one in values if one is not None])])
 
 
 class Count(Operator):

@@ -13,8 +13,8 @@ from kvql.values import zones
 from kvql_server.request.memory import Memory, weight
 from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.sql.expressions.library import functions, operators
+from kvql_server.sql.expressions.library.operand_coercion import time_in
 from kvql_server.sql.expressions.library.ordering import Descending, order_key
-from kvql_server.sql.expressions.library.readings import time_in
 from kvql_server.sql.expressions.trees import Slot, blamed
 from kvql_server.sql.operators.aggregation import Call
 from kvql_server.sql.operators.base import Batches, Operator, chained, columnar, peeked

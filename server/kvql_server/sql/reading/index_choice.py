@@ -20,7 +20,7 @@ from kvql_server.sql.expressions import Scope, index_terms, partial_indexes
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.gin_index_keys import is_sorted, letter
 from kvql_server.sql.expressions.index_predicates import Condition, Restriction, Written, restricted
-from kvql_server.sql.expressions.library import casts, twins
+from kvql_server.sql.expressions.library import casts, type_mismatch_detection
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.own_order import sortable
 from kvql_server.transaction import Transaction
@@ -293,7 +293,9 @@ def _for_plain(
         return general
     declared: dict[tuple[str, ...], Any] = {(one.name,): class_of(named(one.type)).plain for one in record.fields}
     tests: list[Any] = []
-    for one in used:  # for each constant: the type that is always plain, and whether ``twins.is_plain`` is enough
+    for one in (
+        used
+    ):  # for each constant: the type that is always plain, and whether ``type_mismatch_detection.is_plain`` is enough
         kind = declared.get(one.field.path)
         own = one.field.type
         if casts.is_read_raw(own.declared, one.rules):
@@ -306,7 +308,9 @@ def _for_plain(
 
     def plain(*constants: Any) -> Lookup:
         for at, kind, takes_words in tests:
-            if type(constants[at]) is not kind and not (takes_words and twins.is_plain(constants[at])):
+            if type(constants[at]) is not kind and not (
+                takes_words and type_mismatch_detection.is_plain(constants[at])
+            ):
                 return general(*constants)
         before = ""
         for at in places:

@@ -26,10 +26,10 @@ from kvql_server.sql.expressions.index_predicates import Condition, Members, Ran
 from kvql_server.sql.expressions.index_terms import UNTIL, part
 from kvql_server.sql.expressions.indexable_columns import compare_as_stored
 from kvql_server.sql.expressions.library import arrays
+from kvql_server.sql.expressions.library.operand_coercion import Quoted
+from kvql_server.sql.expressions.library.operand_coercion import read as read_beside
 from kvql_server.sql.expressions.library.operand_types import of_type
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.library.readings import Quoted
-from kvql_server.sql.expressions.library.readings import read as read_beside
 from kvql_server.sql.expressions.trees import walk
 from kvql_server.sql.expressions.typed_tree import TypedNode
 from kvql_server.sql.reading import formulas

@@ -16,7 +16,7 @@ from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.index_predicates import Condition, is_misleading
 from kvql_server.sql.expressions.library import casts
-from kvql_server.sql.expressions.library.readings import OF_FIELD, Quoted, Types
+from kvql_server.sql.expressions.library.operand_coercion import OF_FIELD, Quoted, Types
 
 _CONSTANTS_MAX, _TESTS_MAX = 1000, 8
 _OPERATORS: Final[dict[int, tuple[Literal["in", "lt", "lte", "gt", "gte"], ...]]] = {

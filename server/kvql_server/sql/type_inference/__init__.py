@@ -13,8 +13,8 @@ from msgspec.structs import astuple
 
 from kvql.result import Result
 from kvql.values.sql_types import SQL_TYPES, SqlType
+from kvql_server.sql.expressions.library.operand_coercion import OF_FIELD
 from kvql_server.sql.expressions.library.operand_types import OperandType
-from kvql_server.sql.expressions.library.readings import OF_FIELD
 
 if TYPE_CHECKING:
     from kvql import ast

@@ -26,9 +26,9 @@ from kvql_server.request.context import Call
 from kvql_server.request.running_request import PIECE_ROWS, Work
 from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.expressions.fields import reach
+from kvql_server.sql.expressions.library.operand_coercion import OF_FIELD, Types
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType, Origin
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.library.readings import OF_FIELD, Types
 from kvql_server.sql.history.as_of import History
 from kvql_server.sql.history.commits import Commits
 from kvql_server.transaction import Transaction

@@ -19,7 +19,7 @@ from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions import Builder, Item, branches, comparands, doubts, untyped, value_operators
 from kvql_server.sql.expressions.code_fragments import EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD
 from kvql_server.sql.expressions.index_predicates import MIRRORED
-from kvql_server.sql.expressions.library import arrays, casts, functions, json_scalars, twins
+from kvql_server.sql.expressions.library import arrays, casts, functions, json_scalars, type_mismatch_detection
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, exactly
 from kvql_server.sql.expressions.library.signatures import ARRAY
@@ -388,7 +388,7 @@ class Program:
         if node.op == pb.OP_ANY and len(items) == 2 and not items[0].is_constant:
             is_membership = node.step.argument == (pb.OP_NE if node.step.flags & EVERY else pb.OP_EQ)
             if is_membership and 1 in constants:
-                return ComparisonWitness([0], twins.Twins(*constants[1]).kinds())
+                return ComparisonWitness([0], type_mismatch_detection.Twins(*constants[1]).kinds())
             if is_membership and items[1].rows and untyped.may_mix([items[0].type, items[1].rows[0].type]):
                 return ComparisonWitness([0, 1], 0)
         is_equality = node.op in (pb.OP_EQ, pb.OP_NE, pb.OP_DISTINCT, pb.OP_IN) or _kernel_of(node).tests_equality
@@ -397,7 +397,7 @@ class Program:
         if not untyped.may_mix([item.type for item in items]):
             return None
         columns = [at for at, item in enumerate(items) if not item.is_constant]
-        kinds = twins.Twins(*constants.values()).kinds()
+        kinds = type_mismatch_detection.Twins(*constants.values()).kinds()
         return ComparisonWitness(columns, kinds) if columns and (kinds or len(columns) > 1) else None
 
     def _constants(self, node: Node, items: list[Item]) -> dict[int, Any] | None:
@@ -440,14 +440,18 @@ def _doubting(kernel: Kernel, node: Node, items: Sequence[Item], constants: dict
     values = constants.get(1, ()) if op == pb.OP_ANY else constants.values()
     tests: list[tuple[int, str]]
     if op == pb.OP_BETWEEN:
-        tests = [(pb.OP_LE if at == 2 else pb.OP_GE, str(one)) for at, one in constants.items() if twins.has_bound(one)]
+        tests = [
+            (pb.OP_LE if at == 2 else pb.OP_GE, str(one))
+            for at, one in constants.items()
+            if type_mismatch_detection.has_bound(one)
+        ]
     else:
         own = op if op in (pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE) else pb.OP_EQ
-        is_time = twins.has_time if own == pb.OP_EQ else twins.has_bound
+        is_time = type_mismatch_detection.has_time if own == pb.OP_EQ else type_mismatch_detection.has_bound
         tests = [(MIRRORED[own] if subject else own, str(one)) for one in values if is_time(one)]
     if tests and items[subject].type.times is None:  # a file's times are converted, and so are their constants
         kernel = choice.doubting_spellings(kernel, subject, tests)
-    in_iso = [test for test in tests if twins.time_of(test[1])]
+    in_iso = [test for test in tests if type_mismatch_detection.time_of(test[1])]
     return choice.doubting(kernel, subject, in_iso) if in_iso and doubts.may_be_time(items[subject]) else kernel
 
 

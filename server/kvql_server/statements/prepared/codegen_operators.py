@@ -23,9 +23,9 @@ from kvql_server.request.memory import weight
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.library.date_string_comparisons import is_other_date
 from kvql_server.sql.expressions.library.operators import divide_decimal
 from kvql_server.sql.expressions.library.ordering import Descending, group_key, order_key
-from kvql_server.sql.expressions.library.spellings import is_other_date
 from kvql_server.sql.expressions.library.surprises import kind_of, kinds_in, note_decimals
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.memory_metering import may_be_long

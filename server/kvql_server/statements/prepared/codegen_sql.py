@@ -24,7 +24,7 @@ from kvql_server.sql.expressions.fields import EACH_MEMBER, FieldPath
 from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.sql.expressions.library.assigning import assigned, storer
 from kvql_server.sql.expressions.library.environment import rules_of
-from kvql_server.sql.expressions.library.glue import Glued
+from kvql_server.sql.expressions.library.json_concatenation_guard import Glued
 from kvql_server.sql.operators.subqueries import Apply
 from kvql_server.sql.planning.names import Pairs
 from kvql_server.sql.planning.sources import Plan

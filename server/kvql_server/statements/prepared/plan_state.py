@@ -35,8 +35,8 @@ from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.expressions.constants import Constants
 from kvql_server.sql.expressions.fields import Decoder, FieldPath
 from kvql_server.sql.expressions.index_predicates import Condition
+from kvql_server.sql.expressions.library.date_string_comparisons import Dates
 from kvql_server.sql.expressions.library.operators import Skipped
-from kvql_server.sql.expressions.library.spellings import Dates
 from kvql_server.sql.expressions.memory_metering import Meter
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
 from kvql_server.sql.operators.listings import Listing
@@ -60,13 +60,13 @@ _UNCHANGED: Final = frozenset({
     "system.settings.Settings", "sql.type_inference.document_field_types.Members", "sql.planning.variants.Variants",
     "sql.expressions.fields._Missing", "sql.expressions.code_fragments.Item", "sql.expressions.scope.Scope",
     "sql.expressions.trees.Nodes", "sql.expressions.trees.Slot", "sql.expressions.library.functions.Function",
-    "sql.expressions.library.operand_types.OperandType", "sql.expressions.library.twins.Computed",
+    "sql.expressions.library.operand_types.OperandType", "sql.expressions.library.type_mismatch_detection.Computed",
     "sql.expressions.typed_tree.TypedNode",
     "sql.expressions.library.surprises.Division", "sql.expressions.untyped.Name",
     # these only remember results that are the same in each run
     "functools._lru_cache_wrapper", "sql.expressions.library.types.base.DataType", "sql.expressions.library.like.Like",
-    "sql.expressions.library.match.Regex", "sql.expressions.library.twins.Twins",
-    "sql.expressions.library.twins.TimeBounds",
+    "sql.expressions.library.match.Regex", "sql.expressions.library.type_mismatch_detection.Twins",
+    "sql.expressions.library.type_mismatch_detection.TimeBounds",
     # ``CachedPlan`` sets these for each run
     "request.context.Call", "sql.expressions.constants.Known",
 })  # fmt: skip

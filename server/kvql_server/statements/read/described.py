@@ -24,8 +24,8 @@ from kvql_server.request.context import Call
 from kvql_server.request.feature_detection import command_of
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import steps_of, total_steps
+from kvql_server.sql.expressions.library.operand_coercion import OF_FIELD
 from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, NULL_TYPE, OperandType, exactly
-from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import Node, Nodes
 from kvql_server.sql.planning import write_plans

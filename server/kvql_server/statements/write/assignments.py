@@ -29,7 +29,7 @@ from kvql_server.sql.expressions.batch_function_builder import cells
 from kvql_server.sql.expressions.calls import call as function_call
 from kvql_server.sql.expressions.fields import kvql, plain, resembles_path, shown, with_member
 from kvql_server.sql.expressions.library.assigning import assigned, assigned_all
-from kvql_server.sql.expressions.library.glue import Glued, unglued
+from kvql_server.sql.expressions.library.json_concatenation_guard import Glued, unglued
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.runtime import ttl_of
 from kvql_server.sql.expressions.trees import EFFECT, Node

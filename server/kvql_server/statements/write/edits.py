@@ -25,7 +25,7 @@ from kvql_server.sql.expressions.fields import (
     wild_depths,
     with_member,
 )
-from kvql_server.sql.expressions.library.glue import Glued, unglued
+from kvql_server.sql.expressions.library.json_concatenation_guard import Glued, unglued
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.wildcards import added_size, note_skipped

@@ -17,7 +17,7 @@ from kvql_server.engines.base import Origin
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.json_field_columns import SPLIT_MEMBERS_MAX, label_of, split_at
 from kvql_server.sql.expressions.fields import plain
-from kvql_server.sql.expressions.library.glue import Glued
+from kvql_server.sql.expressions.library.json_concatenation_guard import Glued
 from kvql_server.sql.planning.targets import Path, Target
 from kvql_server.statements.constraints.defaults import DEFAULT
 

@@ -26,7 +26,7 @@ from kvql_server.model import common_errors
 from kvql_server.sql.expressions.fields import kvql, plain
 from kvql_server.sql.expressions.library import arrays, casts, json_scalars, types
 from kvql_server.sql.expressions.library.environment import OWN, Rules
-from kvql_server.sql.expressions.library.readings import ANY, OF_FIELD
+from kvql_server.sql.expressions.library.operand_coercion import ANY, OF_FIELD
 from kvql_server.sql.expressions.library.types.base import Conversion, all_match, encoded_lines
 from kvql_server.sql.expressions.library.types.numbers import Numeric, Signed, is_stored_nan
 

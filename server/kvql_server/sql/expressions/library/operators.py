@@ -35,8 +35,8 @@ from kvql.values.json_text import is_json_null, is_object, shown_text
 from kvql.values.times import difference, is_infinite, shifted
 from kvql_server.sql.expressions.library import arrays, casts
 from kvql_server.sql.expressions.library.lengths import TEXT_BYTES_MAX, check_length, limit_for, text_length
+from kvql_server.sql.expressions.library.operand_coercion import Quoted, time_in
 from kvql_server.sql.expressions.library.ordering import group_key, order_key
-from kvql_server.sql.expressions.library.readings import Quoted, time_in
 
 NUMBERS: Final = frozenset((int, Decimal, float))
 _INTERVALS: Final = frozenset((timedelta, SplitInterval))

@@ -13,8 +13,8 @@ from kvql.values import Json, Type, parse_timestamp, type_of
 from kvql.values.sql_types import named
 from kvql.values.texts import shorten
 from kvql_server.sql.expressions.library import arrays, casts
+from kvql_server.sql.expressions.library.operand_coercion import Quoted
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType, exactly, of_type
-from kvql_server.sql.expressions.library.readings import Quoted
 
 Result: TypeAlias = str | Type | OperandType | Callable[[Sequence[OperandType]], OperandType]
 """The type of a result: its name in SQL, a type, or a function that computes it from those of the arguments."""

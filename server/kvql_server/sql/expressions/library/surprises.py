@@ -133,7 +133,7 @@ class Division:
 
 _FRACTIONS: Final = frozenset({Decimal, float})
 ALREADY_WARNED: Final = object()
-"""Recorded by a comparison that gets a warning from ``twins``, which makes the notice redundant."""
+"""Recorded by a comparison that gets a warning from ``type_mismatch_detection``, which makes the notice redundant."""
 
 
 def note_decimals(fields: Sequence[str], skipped: Skipped, values: Iterable[Any]) -> None:

@@ -15,8 +15,8 @@ from kvql_server.sql.expressions import calls, value_operators
 from kvql_server.sql.expressions.code_fragments import Item, deepest
 from kvql_server.sql.expressions.comparands import converted
 from kvql_server.sql.expressions.library import arrays, casts, functions, implicit, json_scalars, operand_types
+from kvql_server.sql.expressions.library.operand_coercion import DAYS_FROM_NOW
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, MEMBER_TYPE, Origin, of_type
-from kvql_server.sql.expressions.library.readings import DAYS_FROM_NOW
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.library.types.array_types import Array

@@ -11,7 +11,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, type_of
 from kvql_server.sql.expressions.fields import MISSING, reach, resembles_path, wild_depths
 from kvql_server.sql.expressions.library.arrays import is_array
-from kvql_server.sql.expressions.library.glue import Glued
+from kvql_server.sql.expressions.library.json_concatenation_guard import Glued
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.slips import absent, literal, positions

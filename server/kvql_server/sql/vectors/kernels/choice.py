@@ -17,8 +17,7 @@ from kvql.values.sql_types import SqlType
 from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.code_fragments import EVERY, INSENSITIVE, NEGATED
 from kvql_server.sql.expressions.library import casts
-from kvql_server.sql.expressions.library.readings import Quoted, time_in
-from kvql_server.sql.expressions.library.spellings import (
+from kvql_server.sql.expressions.library.date_string_comparisons import (
     ORDERINGS,
     doubter,
     is_bound,
@@ -27,6 +26,7 @@ from kvql_server.sql.expressions.library.spellings import (
     looks_like_iso,
     starts_as_date,
 )
+from kvql_server.sql.expressions.library.operand_coercion import Quoted, time_in
 from kvql_server.sql.expressions.subquery_results import Members
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.by_rows import Found, Results, for_dictionary

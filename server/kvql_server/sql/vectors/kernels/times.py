@@ -17,7 +17,7 @@ from kvql.values import from_micros, parse_interval, to_micros, zones
 from kvql.values.intervals import DAY, HOUR, MICROSECOND, SECOND
 from kvql.values.times import EPOCH, is_infinite
 from kvql_server.engines.column_cache.growing import Array
-from kvql_server.sql.expressions.library.readings import time_in
+from kvql_server.sql.expressions.library.operand_coercion import time_in
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.kernels import Answer, numbers
 from kvql_server.sql.vectors.kinds import (

@@ -31,7 +31,7 @@ from kvql_server.catalog.records import (
 )
 from kvql_server.request.key_rule import KEYS, TEXT
 from kvql_server.sql.expressions import Scope
-from kvql_server.sql.expressions.library.readings import NUMBERS
+from kvql_server.sql.expressions.library.operand_coercion import NUMBERS
 from kvql_server.statements.admin.tables import formulas, rows
 from kvql_server.statements.admin.tables.schema import (
     INDEX,

@@ -21,10 +21,10 @@ from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, display, type_of
 from kvql.values.texts import shorten
-from kvql_server.sql.expressions.library import casts, spellings, surprises
+from kvql_server.sql.expressions.library import casts, date_string_comparisons, surprises
+from kvql_server.sql.expressions.library.date_string_comparisons import Dates, Spellings, is_other_date, looks_like_iso
+from kvql_server.sql.expressions.library.operand_coercion import Quoted, meanings, time_in
 from kvql_server.sql.expressions.library.ordering import group_key
-from kvql_server.sql.expressions.library.readings import Quoted, meanings, time_in
-from kvql_server.sql.expressions.library.spellings import Dates, Spellings, is_other_date, looks_like_iso
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.library.operators import Skipped
@@ -64,12 +64,12 @@ def time_of(constant: Any) -> datetime | None:
 
 def has_bound(*constants: Any) -> bool:
     """Do as ``has_time`` for the constants of ``<``, ``>`` or BETWEEN."""
-    return any(map(spellings.is_bound, constants))
+    return any(map(date_string_comparisons.is_bound, constants))
 
 
 def has_time(*constants: Any) -> bool:
     """Return whether one of the constants is a text with a date, in any spelling."""
-    return any(map(spellings.is_date, constants))
+    return any(map(date_string_comparisons.is_date, constants))
 
 
 def doubted(constants: Iterable[Any]) -> list[Any]:
@@ -202,7 +202,7 @@ class Twins:
             self._spellings = Spellings(self._constants)
         if not (self._spellings.are_iso and looks_like_iso(value)):
             if not site.is_settled(skipped, result) and (other := self._spellings.equal_to(value)):
-                site.report(skipped, result, datetime, lambda: spellings.notice(site.name, value, other))
+                site.report(skipped, result, datetime, lambda: date_string_comparisons.notice(site.name, value, other))
         elif not site.is_text and (time := time_of(value)) is not None:
             if self._times is None:
                 self._times = {time_of(one): one for one in self._constants}
@@ -244,7 +244,7 @@ class TimeBounds:
             return result
         if not (self._spellings.are_iso and looks_like_iso(value)):
             if not site.is_settled(skipped, result) and (other := self._spellings.misordered(value, tests, result)):
-                site.report(skipped, result, datetime, lambda: spellings.notice(site.name, value, other))
+                site.report(skipped, result, datetime, lambda: date_string_comparisons.notice(site.name, value, other))
             return result
         if site.is_text:
             return result
@@ -286,7 +286,7 @@ class Computed:
 
     def _report(self, skipped: Skipped, result: bool | None, value: str, other: str, at: int) -> None:
         name, date = (self._names[0], value) if is_other_date(value) else (self._names[at], other)
-        self._site.report(skipped, result, datetime, lambda: spellings.notice(name, date))
+        self._site.report(skipped, result, datetime, lambda: date_string_comparisons.notice(name, date))
 
     def ordered(self, result: bool | None, skipped: Skipped, value: Any, *others: Any) -> bool | None:
         """Return ``result``, and report it if it may be another for times."""
@@ -295,7 +295,7 @@ class Computed:
         if result is None or self._site.is_settled(skipped, result):
             return result
         pairs = list(zip(others, self._tests, strict=True))
-        differ = [spellings.differs_as_times(value, other, test) for other, test in pairs]
+        differ = [date_string_comparisons.differs_as_times(value, other, test) for other, test in pairs]
         # BETWEEN stays FALSE unless each test that fails for texts passes for times
         fail = [not (isinstance(other, str) and test(value, other)) for other, test in pairs]
         if any(differ) and (result or all(map(operator.ge, differ, fail))):
@@ -312,16 +312,18 @@ class Computed:
                 _look_inside(others[0], self._paths[1], (group_key(value),), skipped)
         if result or type(value) is not str:
             return result
-        if not spellings.starts_as_date(value) or self._site.is_settled(skipped, result):
+        if not date_string_comparisons.starts_as_date(value) or self._site.is_settled(skipped, result):
             return result
         for at, other in enumerate(others, 1):
-            if (is_other_date(value) or is_other_date(other)) and spellings.differs_as_times(value, other, operator.eq):
+            if (is_other_date(value) or is_other_date(other)) and date_string_comparisons.differs_as_times(
+                value, other, operator.eq
+            ):
                 self._report(skipped, result, value, other, at)
         return result
 
     def not_among(self, result: bool | None, skipped: Skipped, value: Any, members: Members) -> bool | None:
         """Do as ``unequal`` for the rows of a subquery."""
-        if not result and type(value) is str and spellings.starts_as_date(value):
+        if not result and type(value) is str and date_string_comparisons.starts_as_date(value):
             self.look_up(result, skipped, value, members.dates)
         return result
 

@@ -1,4 +1,4 @@
-"""Read a value as the type of the operand beside it (``docs/reference``, "Constants").
+"""Coerce a value to the type of the other operand (``docs/reference``, "Constants").
 
 All rules for this are here, so that rows, indexes and columns agree. ``read`` converts a constant before any pair is
 read. If the type of the other operand depends on the pair, the constant keeps both meanings, and ``aligned`` chooses

@@ -1,4 +1,4 @@
-"""Keep a write from replacing a JSON object or array by a text that was meant as JSON.
+"""Keep a write from replacing a JSON object or array with a concatenated string that was meant as JSON.
 
 ``value || 'x'`` is a text, and is welcome in a result. In SET it would destroy the document. So there, a ``||`` whose
 result can become the new value is computed by ``glue``, which marks such a text. A new value is also marked if it is a

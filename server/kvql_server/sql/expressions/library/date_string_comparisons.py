@@ -1,4 +1,4 @@
-"""Find the comparisons of texts that go wrong because a date is not spelled as ISO 8601 does.
+"""Detect string comparisons that go wrong because a date isn't in ISO 8601 format.
 
 A table made from a file keeps dates such as ``12/31/2025`` as they are written, and compares them as texts. Where the
 day or the month may come first, a comparison is doubtful if one of the two orders gives another result.
