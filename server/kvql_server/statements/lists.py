@@ -56,7 +56,7 @@ async def pattern_notices(
     """Return a notice if the pattern misses keys because it uses ``*`` as a wildcard."""
     if not (resembles_glob(command.pattern) and call.dialect.reports_slips):
         return []
-    from kvql_server.sql.expressions.slips import literal, reporting
+    from kvql_server.sql.expressions.likely_mistakes import literal, reporting
 
     missed = await literal.of_pattern(command.pattern, ("key",), partial(transaction.look, namespace), call.work)
     return reporting.of_request(missed, call.statement)

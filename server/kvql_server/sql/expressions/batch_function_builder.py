@@ -103,7 +103,7 @@ def notices(builder: Builder) -> list[Notice]:
         out.append(Notice(f"{len(reported) - _ABSENT_TOLD_MAX:,} more fields were not found in any row"))
     has_slips = builder.slips or len(types) < len(builder.skipped.types)
     if has_slips or any(path.in_items or any(map(resembles_path, path.steps)) for path in missing):
-        from kvql_server.sql.expressions.slips import reporting
+        from kvql_server.sql.expressions.likely_mistakes import reporting
 
         out += reporting.of_builder(builder, missing)
     return out

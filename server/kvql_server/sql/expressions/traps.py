@@ -1,5 +1,5 @@
 """Add notices to expressions that look like PostgreSQL's, but have another result by design, and choose
-those in which the package ``slips`` looks for slips."""
+those in which the package ``likely_mistakes`` looks for slips."""
 
 from __future__ import annotations
 
@@ -188,7 +188,7 @@ def watched(builder: Builder, node: Node, operands: list[Item]) -> list[Item]:
         return operands
     for at in (0, 1) if kind in _ORDERINGS else ():
         if node.children[at].op in EACH_STEPS and operands[1 - at].type.only is not Type.JSON:
-            from kvql_server.sql.expressions.slips import arrays
+            from kvql_server.sql.expressions.likely_mistakes import arrays
 
             array = arrays.watch_order(builder, replace(operands[at], type=FIELD_TYPE), operands[1 - at])
             return [first, array] if at else [array, second]
@@ -196,7 +196,7 @@ def watched(builder: Builder, node: Node, operands: list[Item]) -> list[Item]:
         # the checks of ``doubts`` cover the other comparisons
         is_covered = first.is_given or Type.JSON in first.types or (Type.TEXT in first.types and not first.is_constant)
         if len(operands) == 2 and not is_covered and not second.is_constant and Type.JSON in second.types:
-            from kvql_server.sql.expressions.slips import compared
+            from kvql_server.sql.expressions.likely_mistakes import compared
 
             return compared.watch_list(builder, first, second)
         return operands
@@ -204,11 +204,11 @@ def watched(builder: Builder, node: Node, operands: list[Item]) -> list[Item]:
         return operands
     is_slice = kind == "array_slice" and len(operands) == 3
     if is_slice or (kind in _WITH_POSITION and node.children[1].counts_from_one):
-        from kvql_server.sql.expressions.slips import positions
+        from kvql_server.sql.expressions.likely_mistakes import positions
 
         return (positions.watch_slice if is_slice else positions.watch_position)(builder, node, operands)
     if text is not None and kind in _WITH_NAME | _WITH_PATH and builder.constants.derive(_has_path, text).value:
-        from kvql_server.sql.expressions.slips import literal
+        from kvql_server.sql.expressions.likely_mistakes import literal
 
         return literal.watch_name(builder, operands)
     return operands

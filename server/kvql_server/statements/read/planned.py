@@ -172,7 +172,7 @@ def _reports_in(call: Call, queries: dict[int, Query]) -> ModuleType | None:
 
 async def _count_wildcards(transaction: Transaction, call: Call, planner: Planner) -> None:
     """Count the pairs that LIKE misses because of a ``*``. This must happen before a write changes them."""
-    from kvql_server.sql.expressions.slips import literal
+    from kvql_server.sql.expressions.likely_mistakes import literal
 
     builder = planner.context.builder
     builder.constants.is_reusable = False

@@ -50,7 +50,7 @@ from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql_server.engines.pair_columns import PairColumns
-    from kvql_server.sql.expressions.slips.assigned import AssignmentCheck
+    from kvql_server.sql.expressions.likely_mistakes.assigned import AssignmentCheck
     from kvql_server.statements.write.edits import Editor
     from kvql_server.statements.write.members import Edited
 
@@ -368,7 +368,7 @@ class Assignments:
         if not builder.reports_slips:
             return
         if not self._slip_checks:
-            from kvql_server.sql.expressions.slips.assigned import AssignmentCheck
+            from kvql_server.sql.expressions.likely_mistakes.assigned import AssignmentCheck
 
             removed = {one.path for one in self.targets if one.removes and not one.rest}
             self._slip_checks = [
@@ -392,7 +392,7 @@ class Assignments:
         """Count a string that has been replaced with a document, if the string contained JSON."""
         if self._builder.reports_slips:
             from kvql_server.sql.expressions.library.arrays import json_in
-            from kvql_server.sql.expressions.slips.replaced import BecameDocument
+            from kvql_server.sql.expressions.likely_mistakes.replaced import BecameDocument
 
             if json_in(old) is not None:
                 self._builder.skipped.types[BecameDocument()] += 1

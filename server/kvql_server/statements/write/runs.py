@@ -176,7 +176,7 @@ def reads_old(command: pb.WriteCommand) -> bool:
 def note_replaced(notices: list[Notice], call: Call, key: str, old: Any, new: Any) -> None:
     """Add a notice if UPDATE replaces a document by a scalar or NULL."""
     if type(old) is Json and type(new) is not Json:
-        from kvql_server.sql.expressions.slips import replaced
+        from kvql_server.sql.expressions.likely_mistakes import replaced
 
         replaced.note_pair(notices, call, key, old, new)
 

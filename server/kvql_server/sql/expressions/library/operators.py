@@ -57,7 +57,7 @@ class Skipped:
 
     def __init__(self) -> None:
         self.types: defaultdict[Hashable, int] = defaultdict(int)
-        """The number of rows for each ``Type``, and for each ``slips.base.Slip``."""
+        """The number of rows for each ``Type``, and for each ``likely_mistakes.base.Slip``."""
         self.row: object = object()
         """Identifies the last row that was counted."""
         self._type: Hashable = None

@@ -131,7 +131,7 @@ class Site(NamedTuple):
 
 
 def _look_inside(operand: Json, path: tuple[str | int, ...], scalars: Container[Hashable], skipped: Skipped) -> None:
-    from kvql_server.sql.expressions.slips import compared
+    from kvql_server.sql.expressions.likely_mistakes import compared
 
     compared.check(operand, path, scalars, skipped)
 

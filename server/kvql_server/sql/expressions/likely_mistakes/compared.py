@@ -1,4 +1,4 @@
-"""An array or object is compared with a scalar that it contains, as in ``tags = 'admin'``.
+"""Warn when an array or object is compared with a scalar that it contains, as in ``tags = 'admin'``.
 
 If it does not contain the scalar, the statement that was meant has the same result. So a field with values of several
 types causes no notice.
@@ -21,8 +21,8 @@ from kvql_server.sql.expressions.fields import EACH, EACH_MEMBER
 from kvql_server.sql.expressions.library.arrays import items_of
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import group_key, json_python
-from kvql_server.sql.expressions.slips.base import Names, Path, Slip, checked, counted, extended, name_of
-from kvql_server.sql.expressions.slips.literal import steps_in
+from kvql_server.sql.expressions.likely_mistakes.base import Names, Path, Slip, checked, counted, extended, name_of
+from kvql_server.sql.expressions.likely_mistakes.literal import steps_in
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder

@@ -1,4 +1,4 @@
-"""Define what all slips have in common, and read and write the paths in a syntax tree."""
+"""Define what all likely mistakes (*slips*) have in common, and read and write the paths in a syntax tree."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An array stands where its items were meant, as in ``items.qty`` or ``items[*].qty > 3``.
+"""Warn when an array is used where its items were meant, as in ``items.qty`` or ``items[*].qty > 3``.
 
 MongoDB goes through arrays by itself. Here a path needs ``[*]``, and a comparison needs ANY.
 """
@@ -15,7 +15,16 @@ from kvql.values import Json
 from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.fields import EACH, FieldPath
 from kvql_server.sql.expressions.library.operators import Skipped
-from kvql_server.sql.expressions.slips.base import Names, Path, Slip, checked, counted, extended, name_of, path_of
+from kvql_server.sql.expressions.likely_mistakes.base import (
+    Names,
+    Path,
+    Slip,
+    checked,
+    counted,
+    extended,
+    name_of,
+    path_of,
+)
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder

@@ -1,5 +1,5 @@
-"""UPDATE replaces a document by a scalar or NULL, as in ``UPDATE ann age=32`` or ``SET value = 0``. Or it does the
-opposite, and replaces a string that contains JSON with a document.
+"""Warn when UPDATE replaces a document with a scalar or NULL, as in ``UPDATE ann age=32`` or ``SET value = 0``. Or it
+does the opposite, and replaces a string that contains JSON with a document.
 
 UPSERT and ON CONFLICT exist to replace whatever is there, and so do the dict's assignments and the commands of Redis.
 """
@@ -23,8 +23,8 @@ from kvql_server.sql.expressions.decompiler.statements import in_mode
 from kvql_server.sql.expressions.fields import kvql
 from kvql_server.sql.expressions.library.arrays import is_array, json_in
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.slips import reporting
-from kvql_server.sql.expressions.slips.base import Names, Slip, counted, extended, path_of
+from kvql_server.sql.expressions.likely_mistakes import reporting
+from kvql_server.sql.expressions.likely_mistakes.base import Names, Slip, counted, extended, path_of
 
 _ASSIGNMENT: Final = re.compile(r"\s*\.?(\w+(?:\.\w+)*)\s*=\s*([^=].*)", re.DOTALL)
 _NEXT: Final = re.compile(r",(?=\s*[\w.]+\s*=)")

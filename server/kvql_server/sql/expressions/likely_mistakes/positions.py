@@ -1,4 +1,4 @@
-"""Positions from 0 and from 1 are mixed, as in ``t[array_position(t, 'b')]`` or ``t[1:]``.
+"""Warn when zero-based and one-based positions are mixed, as in ``t[array_position(t, 'b')]`` or ``t[1:]``.
 
 The subscripts of JSON arrays count from 0. Slices, ``array_position``, ``generate_subscripts`` and WITH ORDINALITY come
 from SQL, and count from 1.
@@ -18,7 +18,7 @@ from kvql_server.sql.expressions.comparands import path_to
 from kvql_server.sql.expressions.library.arrays import is_array
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.slips.base import Names, Path, Slip, checked, counted, name_of, path_of
+from kvql_server.sql.expressions.likely_mistakes.base import Names, Path, Slip, checked, counted, name_of, path_of
 from kvql_server.sql.expressions.trees import Node
 
 if TYPE_CHECKING:

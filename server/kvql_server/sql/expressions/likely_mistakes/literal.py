@@ -1,4 +1,5 @@
-"""A dotted path or a ``*`` is taken literally and matches nothing, as in ``value - 'o.x'`` or ``LIKE 'user:*'``.
+"""Warn when a dotted path or a ``*`` is taken literally and matches nothing, as in ``value - 'o.x'`` or
+``LIKE 'user:*'``.
 
 It is a slip only if the path or the wildcard would have matched.
 """
@@ -33,8 +34,8 @@ from kvql_server.sql.expressions.fields import (
 from kvql_server.sql.expressions.library.arrays import items_of, texts_in
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
+from kvql_server.sql.expressions.likely_mistakes.base import Names, Path, Slip, checked, counted, extended, name_of
 from kvql_server.sql.expressions.runtime import compiled_like
-from kvql_server.sql.expressions.slips.base import Names, Path, Slip, checked, counted, extended, name_of
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder

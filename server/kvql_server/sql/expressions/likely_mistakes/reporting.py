@@ -1,4 +1,4 @@
-"""Turn the counted slips of a statement into notices."""
+"""Turn the likely mistakes (*slips*) that were counted for a statement into notices."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.constants import Constants
 from kvql_server.sql.expressions.decompiler.statements import statement_of
 from kvql_server.sql.expressions.fields import FieldPath
-from kvql_server.sql.expressions.slips import arrays, literal
-from kvql_server.sql.expressions.slips.base import Names, Slip
+from kvql_server.sql.expressions.likely_mistakes import arrays, literal
+from kvql_server.sql.expressions.likely_mistakes.base import Names, Slip
 from kvql_server.sql.expressions.to_syntax_tree import chained
 
 if TYPE_CHECKING:

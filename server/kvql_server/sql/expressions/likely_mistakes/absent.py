@@ -1,4 +1,4 @@
-"""An absent field makes SET store null, as ``SET o.x = upper(o.x)`` does in a document without ``o``."""
+"""Warn when an absent field makes SET store null, as ``SET o.x = upper(o.x)`` does in a document without ``o``."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.sql.expressions.code_fragments import HAS_ELSE
 from kvql_server.sql.expressions.library.arrays import is_array
-from kvql_server.sql.expressions.slips.base import Names, Path, Slip, counted, extended, name_of
+from kvql_server.sql.expressions.likely_mistakes.base import Names, Path, Slip, counted, extended, name_of
 from kvql_server.sql.expressions.trees import Node
 
 _NEVER_NULL: Final = frozenset({pb.OP_IS_NULL, pb.OP_IS_MISSING, pb.OP_DISTINCT, pb.OP_JSON_ARRAY, pb.OP_JSON_OBJECT})

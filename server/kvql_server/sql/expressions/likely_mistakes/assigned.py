@@ -1,4 +1,4 @@
-"""Apply the rules to one assignment of SET or REMOVE, with the old document and the new value."""
+"""Check one assignment of SET or REMOVE for likely mistakes, given the old document and the new value."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from kvql_server.sql.expressions.library.arrays import is_array
 from kvql_server.sql.expressions.library.json_concatenation_guard import Glued
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.slips import absent, literal, positions
-from kvql_server.sql.expressions.slips.absent import Absent, OnlyInItem
-from kvql_server.sql.expressions.slips.base import Path, Slip
-from kvql_server.sql.expressions.slips.hidden import Hidden
-from kvql_server.sql.expressions.slips.replaced import Replaced
+from kvql_server.sql.expressions.likely_mistakes import absent, literal, positions
+from kvql_server.sql.expressions.likely_mistakes.absent import Absent, OnlyInItem
+from kvql_server.sql.expressions.likely_mistakes.base import Path, Slip
+from kvql_server.sql.expressions.likely_mistakes.hidden import Hidden
+from kvql_server.sql.expressions.likely_mistakes.replaced import Replaced
 from kvql_server.sql.expressions.trees import Node, Slot
 
 

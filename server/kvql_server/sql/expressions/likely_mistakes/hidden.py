@@ -1,4 +1,4 @@
-"""A field called ``key`` or ``value`` is renamed by its bare name, as in ``SET name = key REMOVE value.key``.
+"""Warn when a field called ``key`` or ``value`` is renamed by its bare name, as in ``SET name = key REMOVE value.key``.
 
 That name means the pair's key or value, so the field is lost. Without the REMOVE, the pair's may well be meant.
 """
@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from kvql import ast
 from kvql.language.names import VALUE
 from kvql.node import Node
-from kvql_server.sql.expressions.slips.base import Names, Slip, counted, path_of
+from kvql_server.sql.expressions.likely_mistakes.base import Names, Slip, counted, path_of
 
 
 @dataclass(frozen=True)
