@@ -46,8 +46,8 @@ from kvql_server.sql.expressions.postgres.conversions import (
     sql_of,
 )
 from kvql_server.sql.functions import regexps
-from kvql_server.sql.functions.building import build_array
 from kvql_server.sql.functions.documents import items_in, to_json
+from kvql_server.sql.functions.json_builders import build_array
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
