@@ -78,7 +78,7 @@ IN_TRANSACTION: Final = "["
 """A whole word: the commit was a transaction. It is left out if the client's reads show that already."""
 CALL: Final = "("
 """The commit belongs to a bulk call (``timeline.calls``). The word has the call's ID and an earlier revision."""
-# whole words, with paths of ``sql.history.reads``, for writes that have no plan
+# whole words, with paths of ``sql.history.recorded_reads``, for writes that have no plan
 OWN_KEYS: Final = READS_OWN + "x"
 """The write depends on whether the keys existed that its commit has written."""
 ANY_KEYS: Final = SEARCHES + "x"

@@ -22,7 +22,7 @@ KEY: Final = "\x01digest"
 """The start of the key that these puts write. No user's key contains its first character."""
 WHOLE_TABLE: Final = "*"
 FIELD: Final = "<"
-"""The first character of a word that names a field, as in ``sql.history.reads``."""
+"""The first character of a word that names a field, as in ``sql.history.recorded_reads``."""
 PREFIX_MAX: Final = 48
 """A longer prefix is cut, so that each key has only a few tokens that match it."""
 _PART: Final = "\t"

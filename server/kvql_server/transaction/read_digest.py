@@ -2,7 +2,7 @@
 
 The guards can't serve this purpose: they also cover reads that the client never sees, they don't know the fields, and
 READ COMMITTED drops them. So each statement that returns rows reports its reads here. ROLLBACK TO doesn't remove them,
-because the client has already seen the rows. ``sql.history.digests`` adds the result to the commit.
+because the client has already seen the rows. ``sql.history.read_digest_recording`` adds the result to the commit.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ PLACES_MAX: Final = 200
 """If a transaction reads the same fields under more keys and ranges, the whole table counts as read."""
 GROUPS_MAX: Final = 8
 """The number of different sets of fields that are kept apart for one table. Further reads count as whole pairs."""
-# Fields are given as the words of ``sql.history.reads``, with spaces between.
+# Fields are given as the words of ``sql.history.recorded_reads``, with spaces between.
 EXISTENCE: Final = ""
 """Every read depends on whether its pair exists."""
 VALUE: Final = "<m <v"

@@ -21,7 +21,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.errors import about
 from kvql_server.request.idempotency import Key, fence, refused_inside
 from kvql_server.request.session_state import Lane
-from kvql_server.sql.history import digests, retention
+from kvql_server.sql.history import read_digest_recording, retention
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import changed_error, conflict_error
@@ -239,8 +239,8 @@ async def _commit(call: Call) -> Result:
             key.remember(transaction, Result())
         if has_writes:
             if transaction.reads_committed:
-                await digests.forget_purged(transaction)
-            digests.attach(transaction, call)
+                await read_digest_recording.forget_purged(transaction)
+            read_digest_recording.attach(transaction, call)
         is_writing = True
         outcome = await transaction.commit(admit=call.admitted, work=call.work)
         if key is not None and not isinstance(outcome, Conflict):

@@ -18,7 +18,7 @@ from kvql_server.frontends.redis.requests import ARGUMENT_BYTES
 from kvql_server.frontends.redis.scripts import evaluation
 from kvql_server.frontends.redis.values import key_of
 from kvql_server.request.context import Call
-from kvql_server.sql.history import digests
+from kvql_server.sql.history import read_digest_recording
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.read_digest import VALUE, ReadDigest
@@ -167,7 +167,7 @@ async def exec_(connection: Connection) -> Any:
                 raise Refusal(
                     f"EXECABORT Transaction discarded because command {len(replies) + 1} has failed: {error_text(e)}"
                 ) from None
-        digests.attach(transaction, call)
+        read_digest_recording.attach(transaction, call)
         return Result()
 
     try:

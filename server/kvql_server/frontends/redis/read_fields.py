@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvql_server.model.read_digests import FIELD
-from kvql_server.sql.history import reads
+from kvql_server.sql.history import recorded_reads
 from kvql_server.transaction.read_digest import EXISTENCE, POPPED, VALUE, ReadDigest
 
 _BLIND: Final = frozenset({"HSET", "HMSET", "SETEX", "PSETEX", "MSET", "LPUSH", "RPUSH", "XADD"})
@@ -33,12 +33,14 @@ def fields_of(command: str, arguments: Sequence[bytes], digest: ReadDigest) -> s
     if command in _POPS:
         return POPPED
     if command in _OF_EXPIRY:
-        return reads.word(FIELD, (reads.EXPIRY,))
+        return recorded_reads.word(FIELD, (recorded_reads.EXPIRY,))
     if command not in _OF_ONE_FIELD and command not in _OF_FIELDS:
         return VALUE
     names = arguments[1:2] if command in _OF_ONE_FIELD else arguments[1:]
     if not 0 < len(names) <= _FIELDS_MAX or not all(map(bytes.isascii, names)):
         return VALUE
     digest.has_personal_fields = True
-    paths = [(reads.VALUE, name.decode()) for name in names]
-    return " ".join(reads.words(FIELD, [(reads.MEMBERS,), *paths]))  # a large hash keeps its fields as members
+    paths = [(recorded_reads.VALUE, name.decode()) for name in names]
+    return " ".join(
+        recorded_reads.words(FIELD, [(recorded_reads.MEMBERS,), *paths])
+    )  # a large hash keeps its fields as members

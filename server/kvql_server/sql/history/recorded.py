@@ -31,7 +31,7 @@ from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.trees import Node, walk
 from kvql_server.sql.history import texts
 from kvql_server.sql.history.effects import Effects, Write, lossy_casts
-from kvql_server.sql.history.reads import paths_in
+from kvql_server.sql.history.recorded_reads import paths_in
 
 _Change: TypeAlias = ast.Assignment | ast.Removal
 _SET: Final = write_metadata.parsed(write_metadata.SET)

@@ -17,7 +17,7 @@ from typing import Final
 
 from kvql_server.model import commit_statement_format
 from kvql_server.model.commit_statement_format import CLAUSES, NOTHING, REOPENED, RESTORED_TO, REVERTED
-from kvql_server.sql.history.reads import paths_in, word
+from kvql_server.sql.history.recorded_reads import paths_in, word
 
 _SKIPPED: Final = "s"
 _DROPPED: Final = "d"

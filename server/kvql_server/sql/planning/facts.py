@@ -16,7 +16,7 @@ from kvql_server.model.write_metadata import Path
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.code_fragments import NEGATED
 from kvql_server.sql.expressions.trees import VOLATILE, Node, terms_of, walk
-from kvql_server.sql.history import as_of, reads
+from kvql_server.sql.history import as_of, recorded_reads
 from kvql_server.sql.history.actions import proposes_several
 from kvql_server.sql.history.effects import Write, inputs_of, needs_value
 from kvql_server.sql.planning.names import Pairs
@@ -43,12 +43,14 @@ def lines_of(planner: Planner) -> str:
         for at, other in query.others.items():
             if isinstance(other, View) and other.record.view is not None:  # a REFRESH also plans its query as one
                 name = planner.context.call.namespace(query.sources[at].name)
-                searched.setdefault((name, ""), set()).add((reads.DEFINITION,))
+                searched.setdefault((name, ""), set()).add((recorded_reads.DEFINITION,))
     if planner.context.call.request.update_rows.lease_ms:
         # TAKE accepts any job that is due, so its work doesn't depend on the jobs that it passes over
-        found = "".join([reads.line_of(storage, paths) for (storage, _), paths in searched.items()])
+        found = "".join([recorded_reads.line_of(storage, paths) for (storage, _), paths in searched.items()])
     else:
-        found = "".join([reads.line_of(storage, (), paths, how=how) for (storage, how), paths in searched.items()])
+        found = "".join(
+            [recorded_reads.line_of(storage, (), paths, how=how) for (storage, how), paths in searched.items()]
+        )
     if write is not None and isinstance(write.target, Pairs):
         found += _of_target(planner, write, write.target) + _of_assignments(write, write.target)
     return found
@@ -77,7 +79,7 @@ def write_of(assignment: Assignment) -> Write:
 def _of_target(planner: Planner, write: BoundWrite, target: Pairs) -> str:
     own = paths_of(target, [name for one in write.assignments for name in _inputs(one, target)])
     if any(one.value is None and not one.written.remove for one in write.assignments):
-        own.add((reads.DEFINITION,))
+        own.add((recorded_reads.DEFINITION,))
     key = key_columns(target)
     written = sql_context(planner.context.call).written
     if written is not None and written.is_inside:  # the rest of the statement computes from RETURNING
@@ -87,8 +89,8 @@ def _of_target(planner: Planner, write: BoundWrite, target: Pairs) -> str:
     if isinstance(write.command, pb.InsertCommand):
         tested = walk(choosing, lambda node: not _tests_type(node, target))
         if write.command.on_conflict.HasField("where") and proposes_several(write.command):
-            return reads.line_of(storage_of(target), own, paths_of(target, tested) | {existence_of(target)})
-        return reads.line_of(storage_of(target), own | paths_of(target, tested))
+            return recorded_reads.line_of(storage_of(target), own, paths_of(target, tested) | {existence_of(target)})
+        return recorded_reads.line_of(storage_of(target), own | paths_of(target, tested))
     choosing_names = names_in([*choosing, *planner.binder.compared, *planner.passed_on])
     chosen_by = paths_of(target, choosing_names)
     fixed = _fixed(write.conditions, target) if not isinstance(write.command, pb.MergeCommand) else set()
@@ -99,11 +101,11 @@ def _of_target(planner: Planner, write: BoundWrite, target: Pairs) -> str:
         how = commit_statement_format.FILTERS if filters else ""
         if any(_is_key(name, target) for name in choosing_names):
             how = f"{how} {commit_statement_format.BY_KEY}".lstrip()
-        return reads.line_of(storage_of(target), own, chosen_by | {existence_of(target)}, how=how)
+        return recorded_reads.line_of(storage_of(target), own, chosen_by | {existence_of(target)}, how=how)
     # with one key, the statement has either written the pair that it has read, or nothing
     if target.table.of_members and MEMBER not in fixed:
-        own.add((reads.MEMBERS,))
-    return reads.line_of(storage_of(target), own | chosen_by)
+        own.add((recorded_reads.MEMBERS,))
+    return recorded_reads.line_of(storage_of(target), own | chosen_by)
 
 
 def _is_key(name: Node, target: Pairs) -> bool:
@@ -159,7 +161,7 @@ def _of_assignments(write: BoundWrite, target: Pairs) -> str:
     words = [signs]
     for one in write.assignments:
         words.append(
-            reads.word(
+            recorded_reads.word(
                 commit_statement_format.SCALES if _scales(one, target) else commit_statement_format.ASSIGNS,
                 (one.target.root,),
             )
@@ -180,4 +182,4 @@ def _scales(assignment: Assignment, target: Pairs) -> bool:
     products = [node for node in outer if node.op in _PRODUCTS]
     path = tuple([step for step in assignment.target.path if isinstance(step, str)])
     operands = [path_in(target, name) for name in names_in(products)]
-    return reads.overlap([one for one in operands if one is not None], [path])
+    return recorded_reads.overlap([one for one in operands if one is not None], [path])

@@ -1,4 +1,4 @@
-"""Find the paths that a bound plan reads in each of its tables (``sql.history.reads``)."""
+"""Find the paths that a bound plan reads in each of its tables (``sql.history.recorded_reads``)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.model.read_digests import FIELD
 from kvql_server.model.write_metadata import Path
 from kvql_server.sql.expressions.trees import Node, walk
-from kvql_server.sql.history import reads
+from kvql_server.sql.history import recorded_reads
 from kvql_server.sql.planning.names import Pairs
 from kvql_server.transaction.read_digest import Returned
 
@@ -25,7 +25,7 @@ def storage_of(source: Pairs) -> str:
 
 
 def existence_of(source: Pairs) -> Path:
-    return (reads.MEMBERS,) if source.table.of_members else (reads.EXISTENCE,)
+    return (recorded_reads.MEMBERS,) if source.table.of_members else (recorded_reads.EXISTENCE,)
 
 
 def names_in(trees: Iterable[Node]) -> list[Node]:
@@ -50,9 +50,11 @@ def paths_of(source: Pairs, names: Iterable[Node], *, of_any_state: bool = False
         if found.column in (KEY, MEMBER) or found.path in key:
             continue
         if source.table.of_members:
-            paths.add((reads.MEMBERS, SCORE) if found.column == SCORE else (reads.MEMBERS, *found.path))
+            paths.add(
+                (recorded_reads.MEMBERS, SCORE) if found.column == SCORE else (recorded_reads.MEMBERS, *found.path)
+            )
         else:
-            paths.add(reads.path_of(found.column, found.path))
+            paths.add(recorded_reads.path_of(found.column, found.path))
     return paths
 
 
@@ -97,7 +99,7 @@ def _returned_by(planner: Planner, write: BoundWrite, target: Pairs) -> set[Path
     assigning = {node for one in write.assignments for node in one.nodes}
     names = names_in([root for root in planner.binder.roots if root not in assigning])
     constant = {
-        (reads.VALUE, *one.target.path)
+        (recorded_reads.VALUE, *one.target.path)
         for one in write.assignments
         if one.target.column in ("", "value") and one.value is not None and not (one.value.slots or one.subscripts)
     }
@@ -109,20 +111,24 @@ def _mark(planner: Planner, source: Pairs, paths: set[Path]) -> None:
     table = source.table
     if table.of_members:
         table = cast("MemberTable", table).heads  # only a MemberTable sets ``of_members``
-        paths = {(reads.MEMBERS,)}
+        paths = {(recorded_reads.MEMBERS,)}
     if not table.is_current or table.lent is not None:
         return
     if table.returned is not None:  # several sources share the table
-        paths = paths.union(reads.paths_in(table.returned.fields, FIELD))
+        paths = paths.union(recorded_reads.paths_in(table.returned.fields, FIELD))
     record = table.record
-    of_indexes = [(reads.VALUE, *path[1:]) for index in record.indexes for path in reads.of_index(index, record.fields)]
-    indexed = [path for path in paths if reads.overlap([path], of_indexes)]
+    of_indexes = [
+        (recorded_reads.VALUE, *path[1:])
+        for index in record.indexes
+        for path in recorded_reads.of_index(index, record.fields)
+    ]
+    indexed = [path for path in paths if recorded_reads.overlap([path], of_indexes)]
     is_filtered = _is_filtered(planner, source)
     table.returned = Returned(storage_of(source), _fields(paths), _fields(indexed), is_filtered)
 
 
 def _fields(paths: Iterable[Path]) -> str:
-    return " ".join(reads.words(FIELD, list(paths)))
+    return " ".join(recorded_reads.words(FIELD, list(paths)))
 
 
 def _is_filtered(planner: Planner, source: Pairs) -> bool:

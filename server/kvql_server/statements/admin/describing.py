@@ -31,7 +31,7 @@ from kvql_server.sql.ddl_printing.creation import Creation, sequence_options
 from kvql_server.sql.ddl_printing.dialect_preserving_script import ExactScript
 from kvql_server.sql.ddl_printing.printing import Printer, dialect_of_view, spelt_type, with_tuning
 from kvql_server.sql.ddl_printing.statements_for_copy import Parts
-from kvql_server.sql.history import retention, room
+from kvql_server.sql.history import history_capacity, retention
 from kvql_server.statements.admin import sample
 from kvql_server.statements.admin.tables import constraints, sequences
 from kvql_server.statements.admin.tables.schema import Schema
@@ -100,7 +100,7 @@ async def describe(transaction: Transaction, call: Call) -> Result:
     name = call.namespace(command.namespace)
     record = await call.access.existing(transaction, call.principal, name)
     if command.history_room:
-        most = room.pairs(transaction, call.engine, name, record)
+        most = history_capacity.pairs(transaction, call.engine, name, record)
         return Result(DESCRIPTION, [], 0) if most is None else Result(DESCRIPTION, [("history", "room", str(most))], 1)
     printer = Printer(name, record, KVQL if command.as_declared else call.dialect)
     tables = await _tables(transaction, call, record)

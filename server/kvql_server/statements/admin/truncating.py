@@ -11,7 +11,7 @@ from kvql_server.catalog.auth import ADMIN
 from kvql_server.engines.base import DamagedLayer
 from kvql_server.request.context import Call
 from kvql_server.sql.context import sql_context
-from kvql_server.sql.history import reads
+from kvql_server.sql.history import recorded_reads
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.transaction import Transaction
 
@@ -36,7 +36,9 @@ async def truncate(transaction: Transaction, call: Call) -> Result:
         except DamagedLayer:  # TRUNCATE is a way to get rid of damaged pairs
             pairs = call.engine.size(transaction.storage(namespace))[0]
         if sql_context(call).records_reads:  # like a DELETE, it misses the pairs that a mistake has removed
-            transaction.writes.record(reads.line_of(transaction.storage(namespace), (), [(reads.EXISTENCE,)]))
+            transaction.writes.record(
+                recorded_reads.line_of(transaction.storage(namespace), (), [(recorded_reads.EXISTENCE,)])
+            )
         transaction.clear(namespace)
         transaction.writing.count_unlisted(of_table(namespace, deleted=pairs))
         count += pairs

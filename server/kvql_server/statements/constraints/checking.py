@@ -32,7 +32,7 @@ from kvql_server.request.value_rule import value_rule
 from kvql_server.sql.expressions.library.assigning import assigned, of_member
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.history.reads import CONSTRAINED, line_of
+from kvql_server.sql.history.recorded_reads import CONSTRAINED, line_of
 from kvql_server.statements.constraints import declared, violations
 from kvql_server.statements.constraints.rows import Row, Table, Turn, Values, table_of, values_of
 from kvql_server.statements.constraints.rules import check as check_row

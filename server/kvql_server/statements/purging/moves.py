@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Collection
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from kvql_server.sql.history.likeness import Likeness, Match, Matcher, Row
 from kvql_server.sql.history.row_facts import has_facts
+from kvql_server.sql.history.row_similarity import Likeness, Match, Matcher, Row
 from kvql_server.statements.purging.abilities import Abilities, abilities_of
 from kvql_server.statements.purging.lives import Past
 

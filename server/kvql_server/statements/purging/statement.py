@@ -28,7 +28,7 @@ from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.batch_function_builder import absent
 from kvql_server.sql.expressions.collection_misuse_notices import MET_SUMMARY
 from kvql_server.sql.expressions.decoding import alternatives
-from kvql_server.sql.history import digests, erased, retention
+from kvql_server.sql.history import erased, read_digest_recording, retention
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.statements import constraints
 from kvql_server.statements.constraints.rows import Table, table_of
@@ -239,7 +239,7 @@ class _Purge:
             keys = {one.key for one in erasures if one.key}
             if plan.past.name == self._name:  # a transaction may have looked for a key that has no row
                 keys.update(self._present.plan.scan.path.keys or ())
-            await digests.erase(transaction, plan.past.storage, keys)
+            await read_digest_recording.erase(transaction, plan.past.storage, keys)
         await outcomes.erase(transaction, self._call, plans)
         await erased.note(transaction)
 

@@ -12,7 +12,7 @@ from kvql_server.request import lock_modes
 from kvql_server.request.context import Call
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.access_path import EMPTY
-from kvql_server.sql.history import reads
+from kvql_server.sql.history import recorded_reads
 from kvql_server.sql.history.actions import proposes_several
 from kvql_server.sql.planning.facts import path_in
 from kvql_server.sql.planning.write_plans import ConflictPlan
@@ -62,10 +62,12 @@ class Conflicts:
 
             self.by_key, self.indexes = arbiters.of(call.request, namespace, record)
         if self.indexes and sql_context(call).records_reads:  # their values choose the row
-            chosen_by = {path for index in self.indexes for path in reads.of_index(index, record.fields)}
-            transaction.writes.record(reads.line_of(record.storage_of(namespace), (), chosen_by))
+            chosen_by = {path for index in self.indexes for path in recorded_reads.of_index(index, record.fields)}
+            transaction.writes.record(recorded_reads.line_of(record.storage_of(namespace), (), chosen_by))
         if self.ignores and sql_context(call).records_reads and proposes_several(command):
-            transaction.writes.record(reads.line_of(record.storage_of(namespace), (), [(reads.EXISTENCE,)]))
+            transaction.writes.record(
+                recorded_reads.line_of(record.storage_of(namespace), (), [(recorded_reads.EXISTENCE,)])
+            )
         if plan is None:
             return
         builder = plan.setting.feed.first.context.builder

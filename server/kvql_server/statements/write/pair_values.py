@@ -16,7 +16,7 @@ from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.expressions.typed_tree import Bindings
-from kvql_server.sql.history import reads
+from kvql_server.sql.history import recorded_reads
 from kvql_server.sql.history.effects import Effects, Write, inputs_of, needs_value
 from kvql_server.statements.write.admission import stored
 
@@ -57,7 +57,7 @@ def lines_of(builder: Builder, expression: pb.Expression, storage: str) -> str:
     tree = tree_of(expression)
     locate = partial(_locate, builder.scope)
     names = inputs_of(Write((), tree), locate, lambda node: builder.constants.given(node.step.arity, node.value).value)
-    found = reads.line_of(storage, reads.of_names(builder.scope, names))
+    found = recorded_reads.line_of(storage, recorded_reads.of_names(builder.scope, names))
     if needs_value(tree, locate):
         found += commit_statement_format.line_of(
             [builder.scope.namespace or ""], "", commit_statement_format.NEEDS_VALUE

@@ -41,7 +41,7 @@ from kvql_server.sql.expressions.access_path import FULL, Path, point
 from kvql_server.sql.expressions.batch_function_builder import PageFunction
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.misspelt_names import TRUE, Program
-from kvql_server.sql.history import as_of, erased, former_tables, reads, undo_records
+from kvql_server.sql.history import as_of, erased, former_tables, recorded_reads, undo_records
 from kvql_server.sql.history.deletions import Deletions, names_deletions
 from kvql_server.sql.reading import pairs
 from kvql_server.sql.reading.explain import Stage, described, explained, with_totals
@@ -97,8 +97,8 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
     restoring = _Restoring(transaction, call, namespace, record, some)
     if command.HasField("where"):
         await time_slices.aside(call.work, count_steps(command.where), restoring.compile)
-        chosen_by = reads.of_names(restoring.builder.scope, nodes_with(command.where, (pb.OP_COLUMN,)))
-        transaction.writes.record(reads.line_of(transaction.storage(restoring.namespace), (), chosen_by))
+        chosen_by = recorded_reads.of_names(restoring.builder.scope, nodes_with(command.where, (pb.OP_COLUMN,)))
+        transaction.writes.record(recorded_reads.line_of(transaction.storage(restoring.namespace), (), chosen_by))
     if record.fields:
         restoring.added = await column_history.computed_columns(transaction, namespace, record)
     known = await column_history.of(transaction, record)

@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 from kvql_server.engines.base import DiskFailed, StoreFull
 from kvql_server.model.read_digests import key_token
-from kvql_server.sql.history import digests
+from kvql_server.sql.history import read_digest_recording
 from kvql_server.statements.purging import outcomes
 
 import kvql
@@ -193,7 +193,7 @@ def test_changing_the_history_of_a_child_needs_admin_on_it(store, column):
 
 @pytest.mark.parametrize("excess", [0, 1, 5])
 def test_no_key_of_a_large_purge_stays_in_a_read_digest(store, monkeypatch, excess):
-    monkeypatch.setattr(digests, "_PURGED_KEYS_MAX", 3)
+    monkeypatch.setattr(read_digest_recording, "_PURGED_KEYS_MAX", 3)
     keys = [f"k{number}" for number in range(3 + excess)]
     for key in [*keys, "other"]:
         store(f"PUT {key} 1; BEGIN; GET {key}; INSERT INTO people VALUES ('{key}'); COMMIT")

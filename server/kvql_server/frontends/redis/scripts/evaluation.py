@@ -18,7 +18,7 @@ from kvql_server.frontends.redis.replies import OK, Encoded, Refusal, encode_in_
 from kvql_server.frontends.redis.scripts.pool import SCRIPT_BYTES, UserScripts
 from kvql_server.frontends.redis.scripts.process import Process
 from kvql_server.frontends.redis.values import integer_of
-from kvql_server.sql.history import digests
+from kvql_server.sql.history import read_digest_recording
 from kvql_server.transaction.read_digest import ReadDigest
 
 _FLAGS: Final = frozenset({b"", b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys"})
@@ -115,7 +115,7 @@ async def _evaluate(pairs: Pairs, sha: bytes, source: bytes, arguments: tuple[by
     finally:
         pairs.shows_writes = showed_writes
     if is_alone:
-        digests.attach(transaction, pairs.call)
+        read_digest_recording.attach(transaction, pairs.call)
     pairs.call.work.take(len(reply))
     return Encoded(reply)
 

@@ -1,4 +1,5 @@
-"""Judge what the client of a transaction has read in one table, by the records of ``sql.history.digests``."""
+"""Judge what the client of a transaction has read in one table, by the records of
+``sql.history.read_digest_recording``."""
 
 from __future__ import annotations
 
@@ -8,7 +9,7 @@ from typing import Final
 from kvql_server.engines.base import Compacted, Summary, reads_storage
 from kvql_server.model import read_digests
 from kvql_server.model.write_metadata import Path
-from kvql_server.sql.history import reads, retention
+from kvql_server.sql.history import recorded_reads, retention
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.side_effects.wrong_values import WHOLE, Reading, WrongValues
 
@@ -27,7 +28,7 @@ class ClientReads:
         self._oldest: int | None = None
         self._digests: dict[int, str] | None = None
 
-    async def judge(self, read: reads.ClientRead, commit: Summary, own: Summary | None) -> Reading:
+    async def judge(self, read: recorded_reads.ClientRead, commit: Summary, own: Summary | None) -> Reading:
         """Judge one commit. ``own`` is its part in this table, if it has written any."""
         revision = commit.revision
         table = self._table
@@ -59,7 +60,7 @@ class ClientReads:
             return await self._table.judge_tokens(WHOLE, [read_digests.WHOLE_TABLE], revision)
         found = Reading.NO
         for part in read_digests.parts_of(digest):
-            paths = reads.paths_in(part, read_digests.FIELD)
+            paths = recorded_reads.paths_in(part, read_digests.FIELD)
             found = max(found, await self._table.judge_tokens(paths, read_digests.tokens_in(part), revision))
         return found
 

@@ -16,7 +16,7 @@ from kvql_server.model import write_metadata
 from kvql_server.model.validation import is_head
 from kvql_server.model.write_metadata import Facts, Kind, Path
 from kvql_server.request.running_request import Work
-from kvql_server.sql.history import reads
+from kvql_server.sql.history import recorded_reads
 from kvql_server.statements.undoing.side_effects.table_history import TableHistory
 from kvql_server.statements.undoing.values import cells
 from kvql_server.statements.undoing.values.effects import differences
@@ -64,7 +64,7 @@ class Overwrites:
         while writes and writes[0].revision < revision:
             write = writes.popleft()
             if write.revision in self.wrong_revisions:
-                right -= {path for path in right if reads.overlap([path], write.changed)}
+                right -= {path for path in right if recorded_reads.overlap([path], write.changed)}
             else:
                 right |= write.replaced
         return [path for path in paths if not _is_covered(path, right)]
@@ -99,7 +99,9 @@ def _write(old: Any, new: Any, described: Facts) -> _Write:
     if old is None:
         is_new = described.assigns(()) and not described.earlier_key
         return _Write(new.revision, whole, whole if is_new else frozenset())
-    changed = [path for path, _, _ in differences((reads.VALUE,), cells.as_part(old.value), cells.as_part(new.value))]
+    changed = [
+        path for path, _, _ in differences((recorded_reads.VALUE,), cells.as_part(old.value), cells.as_part(new.value))
+    ]
     replaced = [path for path in changed if described.kind_at(path[1:]) is Kind.SET]
     return _Write(new.revision, frozenset(changed), frozenset(replaced))
 

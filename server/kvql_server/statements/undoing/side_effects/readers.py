@@ -2,8 +2,9 @@
 
 The commits are visited in their order. Each commit of the mistake makes the paths that it changed *wrong*
 (``wrong_values``). A later commit is *affected* if it has read a wrong path, and its own changes are then wrong too. It
-can have read a path in two ways: in a statement that writes, such as ``INSERT … SELECT`` (``sql.history.reads``), or by
-returning it to its client (``client_reads``). An undo reports these commits, and ``affected_by()`` selects them.
+can have read a path in two ways: in a statement that writes, such as ``INSERT … SELECT``
+(``sql.history.recorded_reads``), or by returning it to its client (``client_reads``). An undo reports these commits,
+and ``affected_by()`` selects them.
 
 Only tables that the user may read as a whole take part, as for the texts of SHOW HISTORY.
 """
@@ -29,7 +30,7 @@ from kvql_server.model import commit_statement_format
 from kvql_server.model.write_metadata import Path
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.scope import COLUMNS
-from kvql_server.sql.history import erased, reads
+from kvql_server.sql.history import erased, recorded_reads
 from kvql_server.sql.history.recorded import statements_of, writes_to
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Relation
 from kvql_server.statements.undoing.driver.commits import Commits
@@ -73,8 +74,8 @@ class _OtherSources:
         views = [one for one in after.live.values() if one.name in queries and commits.may_read(one)]
         self._replaced = {one.name for one in views if one.record.view != queries[one.name]}
 
-    def may_be_wrong(self, read: reads.Read, author: str) -> bool:
-        if (reads.DEFINITION,) in read.searched:
+    def may_be_wrong(self, read: recorded_reads.Read, author: str) -> bool:
+        if (recorded_reads.DEFINITION,) in read.searched:
             return read.table in self._replaced
         # no rights are left of such a table, and others must not learn of it
         may_know = self._user.is_admin or author == self._user.name
@@ -268,8 +269,8 @@ class _Search:
             await table.restore(revision, self._before, undoes_mistake=undoes_mistake)
         return reading
 
-    def _statement_reads(self, commit: Summary) -> list[tuple[WrongValues, reads.Read]]:
-        recorded = reads.of_commit(commit.meta.statements) or ()
+    def _statement_reads(self, commit: Summary) -> list[tuple[WrongValues, recorded_reads.Read]]:
+        recorded = recorded_reads.of_commit(commit.meta.statements) or ()
         return [(table, one) for one in recorded for table in self._tables if one.table in table.names]
 
     async def _visit_reads(self, others: _OtherSources, commit: Summary, written: _Written) -> Reading:
@@ -305,7 +306,7 @@ class _Search:
         return found
 
     async def _judge_searches(self, others: _OtherSources, commit: Summary, written: _Written) -> Reading:
-        recorded = reads.of_commit(commit.meta.statements)
+        recorded = recorded_reads.of_commit(commit.meta.statements)
         if recorded is None or any(others.may_be_wrong(one, commit.meta.user) for one in recorded):
             return Reading.CERTAIN
         found = Reading.NO
@@ -314,7 +315,9 @@ class _Search:
                 found = max(found, await self._judge_search(table, one, commit, written))
         return found
 
-    async def _judge_search(self, table: WrongValues, read: reads.Read, commit: Summary, written: _Written) -> Reading:
+    async def _judge_search(
+        self, table: WrongValues, read: recorded_reads.Read, commit: Summary, written: _Written
+    ) -> Reading:
         """Judge what the statements of a commit have searched in one table, except for cascades."""
         revision = commit.revision
         if table.has_wrong_constraint(read.searched):
@@ -341,7 +344,7 @@ class _Search:
     async def _judge_selected(self, table: WrongValues, commit: Summary, written: _Written) -> Reading:
         """Judge a query that has used some rows of a table with wrong values. Only a transaction records which."""
         client_reads = self._client_reads[table.storage]
-        for read in reads.of_client(commit.meta.statements):
+        for read in recorded_reads.of_client(commit.meta.statements):
             if read.storage == table.storage and not (table.has_gap or await client_reads.has_expired(commit)):
                 return await client_reads.judge(read, commit, written.get(table))
         return Reading.POSSIBLE
@@ -349,14 +352,14 @@ class _Search:
     async def _judge_client(self, commit: Summary, written: _Written) -> Reading:
         parts = {table.storage: summary for table, summary in written.items()}
         found = Reading.NO
-        for read in reads.of_client(commit.meta.statements):
+        for read in recorded_reads.of_client(commit.meta.statements):
             if found is not Reading.CERTAIN and (table := self._client_reads.get(read.storage)) is not None:
                 found = max(found, await table.judge(read, commit, parts.get(read.storage)))
         return found
 
 
 def _has_read(lines: str) -> bool:
-    return reads.of_commit(lines) != () or bool(reads.of_client(lines))
+    return recorded_reads.of_commit(lines) != () or bool(recorded_reads.of_client(lines))
 
 
 def _restores(lines: str) -> bool:
@@ -365,7 +368,9 @@ def _restores(lines: str) -> bool:
 
 def _assigned(lines: str, table: WrongValues) -> frozenset[Path]:
     columns = [name for write in writes_to(lines, table.names) for name in write.assigned]
-    return frozenset([reads.path_of(name) if name in COLUMNS else (reads.VALUE, name) for name in columns])
+    return frozenset(
+        [recorded_reads.path_of(name) if name in COLUMNS else (recorded_reads.VALUE, name) for name in columns]
+    )
 
 
 async def _tables(commits: Commits, before: int, earliest: Definitions) -> list[WrongValues]:
@@ -398,14 +403,14 @@ def _under_new_constraints(old: Namespace, new: Namespace) -> set[Path]:
     paths: set[Path] = set()
     for index in new.indexes:
         if index.unique and index not in old.indexes:
-            paths.update(map(in_value, reads.of_index(index, new.fields)))
+            paths.update(map(in_value, recorded_reads.of_index(index, new.fields)))
     defaults = {field.number: field.default for field in old.fields}
     with_new_default = {field.name for field in new.fields if field.default != defaults.get(field.number)}
     for key in new.constraints:
         if key.parent and key not in old.constraints:
-            paths.update([(reads.VALUE, column) for column in key.columns])
+            paths.update([(recorded_reads.VALUE, column) for column in key.columns])
         elif SET_DEFAULT in (key.on_delete, key.on_update):
-            paths.update([(reads.VALUE, column) for column in key.columns if column in with_new_default])
+            paths.update([(recorded_reads.VALUE, column) for column in key.columns if column in with_new_default])
     return paths
 
 
@@ -413,10 +418,14 @@ async def under_definition(commits: Commits, old: Relation, new: Relation, since
     """Return the later revisions that may have used a changed default, type or time to live, each with those paths."""
     fields = {field.number: field for field in old.record.fields}
     columns = [(fields[field.number], field) for field in new.record.fields if field.number in fields]
-    of_all: set[Path] = {(reads.VALUE, one.name) for first, one in columns if not cells.has_type_of(first, one)}
+    of_all: set[Path] = {
+        (recorded_reads.VALUE, one.name) for first, one in columns if not cells.has_type_of(first, one)
+    }
     if old.record.options.get("default_ttl") != new.record.options.get("default_ttl"):
-        of_all.update([(reads.EXPIRY,), (reads.EXISTENCE,)])
-    paths = frozenset(of_all.union([(reads.VALUE, one.name) for first, one in columns if first.default != one.default]))
+        of_all.update([(recorded_reads.EXPIRY,), (recorded_reads.EXISTENCE,)])
+    paths = frozenset(
+        of_all.union([(recorded_reads.VALUE, one.name) for first, one in columns if first.default != one.default])
+    )
     found: dict[int, frozenset[Path]] = {}
     if not paths:
         return found
@@ -432,7 +441,10 @@ async def under_definition(commits: Commits, old: Relation, new: Relation, since
 
 def _takes_defaults(lines: str, table: Relation) -> bool:
     """Return whether a commit may have given a default to a row that existed."""
-    if any(one.table == table.storage and (reads.DEFINITION,) in one.own for one in reads.of_commit(lines) or ()):
+    if any(
+        one.table == table.storage and (recorded_reads.DEFINITION,) in one.own
+        for one in recorded_reads.of_commit(lines) or ()
+    ):
         return True
     return any(write.inserts for write in writes_to(lines, [table.name]))
 

@@ -1,7 +1,8 @@
 """Count the later commits that the report can't check, because they were made outside a transaction.
 
-Only a transaction records what its client has read (``sql.history.digests``). With autocommit, an application can read
-a wrong price in one statement and write an order in the next, and the history shows no connection between them.
+Only a transaction records what its client has read (``sql.history.read_digest_recording``). With autocommit, an
+application can read a wrong price in one statement and write an order in the next, and the history shows no connection
+between them.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from kvql.result import Notice
 from kvql_server.engines.base import Summary
 from kvql_server.model import commit_statement_format
 from kvql_server.request.origin import POSTGRES_SESSION
-from kvql_server.sql.history import reads
+from kvql_server.sql.history import recorded_reads
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.statements.undoing.catalog.catalogs import Relation
 from kvql_server.statements.undoing.driver.commits import Commits
@@ -86,7 +87,7 @@ class UncheckedCommits:
 
 @lru_cache(maxsize=512)
 def _is_unchecked(lines: str) -> bool:
-    if commit_statement_format.TRANSACTION_LINE in lines or reads.of_client(lines):
+    if commit_statement_format.TRANSACTION_LINE in lines or recorded_reads.of_client(lines):
         return False
     # a RESTORE takes its values from the history, and an ALTER from the table itself
     writes = statements_of(lines)

@@ -20,7 +20,7 @@ from kvql_server.engines.base import Change, Compacted, members_storage
 from kvql_server.model import read_digests
 from kvql_server.model.validation import is_head
 from kvql_server.model.write_metadata import Path
-from kvql_server.sql.history import reads
+from kvql_server.sql.history import recorded_reads
 from kvql_server.statements.undoing.catalog.catalogs import Relation
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.side_effects.overwrites import Overwrites
@@ -36,8 +36,8 @@ _LOOK_UPS_MAX: Final = 16
 """For one range, only so many wrong pairs are checked for overwrites. The others count as still wrong."""
 WHOLE: Final[frozenset[Path]] = frozenset({()})
 _NONE: Final[frozenset[Path]] = frozenset()
-_OF_POP: Final[frozenset[Path]] = frozenset({(reads.POPPED,), (reads.EXISTENCE,)})
-_METADATA: Final[frozenset[Path]] = frozenset({(reads.METADATA,)})
+_OF_POP: Final[frozenset[Path]] = frozenset({(recorded_reads.POPPED,), (recorded_reads.EXISTENCE,)})
+_METADATA: Final[frozenset[Path]] = frozenset({(recorded_reads.METADATA,)})
 
 
 class Reading(IntEnum):
@@ -203,23 +203,23 @@ class WrongValues:
             return False
         await self._compare_all()
         paths = self._with_earlier_names(paths)
-        return self.has_gap or self._is_wrong_in_all(paths) or reads.overlap(paths, self._in_existing)
+        return self.has_gap or self._is_wrong_in_all(paths) or recorded_reads.overlap(paths, self._in_existing)
 
     async def judge_search(self, paths: Collection[Path], revision: int) -> Reading:
         """Judge a statement that has read these paths in all pairs."""
         if not await self.is_wrong_in_some(paths, revision):
             return Reading.NO
         paths = self._with_earlier_names(paths)
-        if not reads.overlap(paths, self._in_some - self._doubtful):
+        if not recorded_reads.overlap(paths, self._in_some - self._doubtful):
             await self._compare_all()
-        is_certain = self.has_gap or reads.overlap(paths, self._in_some - self._doubtful)
+        is_certain = self.has_gap or recorded_reads.overlap(paths, self._in_some - self._doubtful)
         return Reading.CERTAIN if is_certain else Reading.POSSIBLE
 
     async def judge_earlier(self, path: Path, as_of: int, before: int, revision: int) -> Reading:
         """Judge a query that has read a path as of some revision. ``before`` is the last one before the mistake."""
         if as_of <= before and not any(change.is_retyped for change in self._columns):
             return Reading.NO
-        was_wrong = reads.overlap(self._with_earlier_names([path]), self._repaired)
+        was_wrong = recorded_reads.overlap(self._with_earlier_names([path]), self._repaired)
         return Reading.POSSIBLE if was_wrong or await self.is_wrong_in_some([path], revision) else Reading.NO
 
     async def judge_own(self, paths: Collection[Path], revision: int) -> Reading:
@@ -233,9 +233,9 @@ class WrongValues:
         try:
             await self._follow_moves(revision)
             async for change in self._changes(revision - 1, revision):
-                if not reads.overlap(paths, self._paths_of(change.key)):
+                if not recorded_reads.overlap(paths, self._paths_of(change.key)):
                     continue
-                if change.key in self._certain or reads.overlap(paths, self._mistaken.get(change.key, _NONE)):
+                if change.key in self._certain or recorded_reads.overlap(paths, self._mistaken.get(change.key, _NONE)):
                     return Reading.CERTAIN
                 found = Reading.POSSIBLE
         except Compacted:
@@ -244,8 +244,8 @@ class WrongValues:
 
     def has_wrong_constraint(self, paths: Collection[Path]) -> bool:
         """Return whether a constraint of the undone commits may have read one of these paths."""
-        constrained = [path for path in paths if path[:1] in ((), (reads.CONSTRAINED,))]
-        return reads.overlap(self._with_earlier_names(constrained), self.misconstrained)
+        constrained = [path for path in paths if path[:1] in ((), (recorded_reads.CONSTRAINED,))]
+        return recorded_reads.overlap(self._with_earlier_names(constrained), self.misconstrained)
 
     # ── what a client has read ────────────────────────────────────────────────────────────────────────────────
 
@@ -256,7 +256,7 @@ class WrongValues:
     async def judge_tokens(self, paths: Collection[Path], tokens: Iterable[str], revision: int) -> Reading:
         """Judge one part of the read digest of a commit."""
         tokens = list(tokens)
-        paths = self._with_earlier_names([*paths, (reads.EXISTENCE,)])
+        paths = self._with_earlier_names([*paths, (recorded_reads.EXISTENCE,)])
         is_erased = revision < self.erased_until and read_digests.WHOLE_TABLE in tokens
         found = Reading.POSSIBLE if is_erased else Reading.NO
         if not await self._has_wrong(paths, revision):
@@ -265,7 +265,7 @@ class WrongValues:
         await self._follow_moves(revision - 1)
         if self._is_wrong_in_all(paths):
             found = Reading.POSSIBLE
-        if (reads.OMITTED,) in paths and not reads.overlap(paths, self._in_expected):
+        if (recorded_reads.OMITTED,) in paths and not recorded_reads.overlap(paths, self._in_expected):
             return found  # a query can't have missed a row that shouldn't exist
         for token in tokens:
             length = read_digests.prefix_length(token)
@@ -293,7 +293,7 @@ class WrongValues:
         return found
 
     async def _judge_key(self, paths: Collection[Path], key: str, revision: int) -> Reading:
-        wrong = [path for path in self._paths_of(key) if reads.overlap(paths, [path])]
+        wrong = [path for path in self._paths_of(key) if recorded_reads.overlap(paths, [path])]
         if wrong and not self._columns:  # the states of a pair can't be compared across a change of columns
             wrong = await self.overwrites.still_wrong(key, wrong, self._since[key], revision)
         if not wrong or (set(paths) == _OF_POP and await self._popped_right_items(key, revision)):
@@ -305,7 +305,7 @@ class WrongValues:
 
     async def _has_right_fields(self, paths: Collection[Path], key: str, revision: int) -> bool:
         """Return whether a reader has inserted a row, and unaffected commits have since overwritten these paths."""
-        fields = [path for path in paths if path != (reads.EXISTENCE,)]
+        fields = [path for path in paths if path != (recorded_reads.EXISTENCE,)]
         if not fields or self._columns or key in self._mistaken:
             return False
         return not await self.overwrites.still_wrong(key, fields, self._since[key], revision)
@@ -331,7 +331,7 @@ class WrongValues:
         look_ups = 0
         async for piece in self._work.pieces(keys):
             for key in piece:
-                if not reads.overlap(paths, self._paths_of(key)):
+                if not recorded_reads.overlap(paths, self._paths_of(key)):
                     continue
                 look_ups += not self.overwrites.is_loaded(key)
                 if look_ups > _LOOK_UPS_MAX or await self._judge_key(paths, key, revision):
@@ -356,13 +356,13 @@ class WrongValues:
         for change in self._columns:
             is_undone = change.step.revision < revision and self._commits.is_chosen(change.step.revision)
             if is_undone and change.after and change.is_retyped:
-                self.add_to_all([(reads.VALUE, change.after.name)])
-        while self._unread and not reads.overlap(paths, self._in_some):
+                self.add_to_all([(recorded_reads.VALUE, change.after.name)])
+        while self._unread and not recorded_reads.overlap(paths, self._in_some):
             await self._compare(self._unread.popleft())
-        return reads.overlap(paths, self._in_some)
+        return recorded_reads.overlap(paths, self._in_some)
 
     def _is_wrong_in_all(self, paths: Collection[Path]) -> bool:
-        return reads.overlap(paths, self._in_all) or reads.overlap(paths, self._uncounted)
+        return recorded_reads.overlap(paths, self._in_all) or recorded_reads.overlap(paths, self._uncounted)
 
     def _paths_of(self, key: str) -> frozenset[Path]:
         return self._mistaken.get(key, _NONE) | self._computed.get(key, _NONE)
@@ -371,12 +371,12 @@ class WrongValues:
         found = set(map(in_value, paths))
         for change in reversed(self._columns):
             if change.before and change.after:
-                renamed = [path for path in found if path[:2] == (reads.VALUE, change.after.name)]
-                found.update([(reads.VALUE, change.before.name, *path[2:]) for path in renamed])
+                renamed = [path for path in found if path[:2] == (recorded_reads.VALUE, change.after.name)]
+                found.update([(recorded_reads.VALUE, change.before.name, *path[2:]) for path in renamed])
             elif change.after and change.step.number in self._generated:
-                added = (reads.VALUE, change.after.name)
-                if reads.overlap(found, [added]):
-                    found.add((reads.VALUE,))  # it was filled from other columns when it was added
+                added = (recorded_reads.VALUE, change.after.name)
+                if recorded_reads.overlap(found, [added]):
+                    found.add((recorded_reads.VALUE,))  # it was filled from other columns when it was added
         return found
 
     async def _follow_moves(self, until: int) -> None:
@@ -452,7 +452,7 @@ class WrongValues:
 
 def _without(wrong: frozenset[Path], restored: Collection[Path]) -> frozenset[Path]:
     """Return the paths that stay wrong. The metadata of a pair can't be restored, so it doesn't count on its own."""
-    left = frozenset([path for path in wrong if not reads.overlap([path], restored)])
+    left = frozenset([path for path in wrong if not recorded_reads.overlap([path], restored)])
     return _NONE if left <= _METADATA and left != wrong else left
 
 
@@ -463,7 +463,7 @@ def _has_grown(change: Change) -> bool | None:
 
 
 def in_value(path: Path) -> Path:
-    return (reads.VALUE, *path[1:]) if path[:1] == (reads.CONSTRAINED,) else path
+    return (recorded_reads.VALUE, *path[1:]) if path[:1] == (recorded_reads.CONSTRAINED,) else path
 
 
 def changed_paths(change: Change, now: int) -> frozenset[Path]:
@@ -471,12 +471,12 @@ def changed_paths(change: Change, now: int) -> frozenset[Path]:
     new = change.entry
     if old is None or new is None:
         return WHOLE
-    changed = differences((reads.VALUE,), cells.as_part(old.value), cells.as_part(new.value))
-    paths: set[Path] = {(reads.METADATA,), *[path for path, _, _ in changed]}
+    changed = differences((recorded_reads.VALUE,), cells.as_part(old.value), cells.as_part(new.value))
+    paths: set[Path] = {(recorded_reads.METADATA,), *[path for path, _, _ in changed]}
     if old.expires_at != new.expires_at:
-        paths.add((reads.EXPIRY,))
+        paths.add((recorded_reads.EXPIRY,))
         if any(end is not None and end <= now for end in (old.expires_at, new.expires_at)):
-            paths.add((reads.EXISTENCE,))
+            paths.add((recorded_reads.EXISTENCE,))
     if is_head(old.value) or is_head(new.value):
-        paths.update([(reads.MEMBERS,), (reads.POPPED,)])
+        paths.update([(recorded_reads.MEMBERS,), (recorded_reads.POPPED,)])
     return frozenset(paths)

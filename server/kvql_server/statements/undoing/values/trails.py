@@ -18,8 +18,8 @@ from kvql_server.model.sameness import is_same_value
 from kvql_server.model.validation import is_head
 from kvql_server.model.write_metadata import ALL_EXCEPT, ALL_FIELDS, Path, is_within
 from kvql_server.sql.history import undo_records
-from kvql_server.sql.history.reads import CONSTRAINED, MEMBERS, VALUE, of_commit, overlap
 from kvql_server.sql.history.recorded import statements_of, writes_to
+from kvql_server.sql.history.recorded_reads import CONSTRAINED, MEMBERS, VALUE, of_commit, overlap
 from kvql_server.sql.history.row_facts import FactReader, moves
 from kvql_server.statements.undoing.driver.commits import Commits
 
@@ -77,7 +77,7 @@ class Statements(NamedTuple):
     drains: bool
     needs_number: bool
     paths: frozenset[Path]
-    """The paths that they have read, as ``sql.history.reads`` spells them."""
+    """The paths that they have read, as ``sql.history.recorded_reads`` spells them."""
 
     def names_read(self, path: Path) -> bool:
         """Do the same as ``has_read``, without the reads of constraints. A commit that only counts as having read

@@ -22,7 +22,7 @@ from kvql_server.engines.base import Entry
 from kvql_server.engines.row_layouts import UNCOMMITTED
 from kvql_server.model.sameness import is_same_value
 from kvql_server.model.write_metadata import Facts, Kind, Path
-from kvql_server.sql.history.likeness import Likeness
+from kvql_server.sql.history.row_similarity import Likeness
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.constraints import declared
 from kvql_server.statements.constraints.rules import completer

@@ -1,4 +1,5 @@
-"""Write and read the facts about what the statements of a commit have read (``model.statement_lines``).
+"""Encode and decode the metadata (*facts*) about what the statements of a commit have read
+(``model.commit_statement_format``).
 
 The facts have neither keys nor values. So they tell two kinds of reads apart. ``UPDATE t SET a = b WHERE c > 0`` reads
 ``b`` only in the pairs that it writes, but it *searches* ``c`` in any pair. Each search also depends on which pairs
@@ -75,7 +76,7 @@ class Read(NamedTuple):
 
 
 class ClientRead(NamedTuple):
-    """What the client of a transaction has read in one storage (``sql.history.digests``)."""
+    """What the client of a transaction has read in one storage (``sql.history.read_digest_recording``)."""
 
     storage: str
     written: frozenset[Path]

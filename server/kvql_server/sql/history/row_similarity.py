@@ -1,4 +1,4 @@
-"""Judge by values whether a deleted row and an inserted one are the same, for undo and PURGE alike.
+"""Decide from their values whether a deleted row and an inserted one are the same row, for both undo and PURGE.
 
 This is for moves without facts: those by a release before 0.6.0, and those by DELETE and INSERT. An undo links all rows
 with one ``fingerprint``, because a wrong link only skips a row more. An erasure cannot be undone, so PURGE looks for
