@@ -41,7 +41,7 @@ def _list(con: Any) -> None:
 
 def _writing(text: str) -> dict[str, float]:
     """Write to two stores in turn, so that both meet the same load of the machine."""
-    off = mock.patch("kvql_server.sql.history.texts.recorded", lambda call: "")
+    off = mock.patch("kvql_server.sql.history.statement_text.recorded", lambda call: "")
     times: dict[str, list[float]] = {"kvql": [], "without its text": []}
     numbers = count(1)
     with tempfile.TemporaryDirectory() as folder:

@@ -8,7 +8,7 @@ from typing import get_args
 
 import pytest
 from kvql_server.executor.handlers import HANDLERS, function_of
-from kvql_server.sql.history import texts
+from kvql_server.sql.history import statement_text
 from kvql_server.statements.check_access import needs_of
 
 from kvql import ast, errors
@@ -63,11 +63,11 @@ def test_each_command_is_a_query_or_a_write_or_belongs_to_the_session() -> None:
 def test_each_write_of_data_has_a_text_in_the_history():
     def text(statement):
         call = SimpleNamespace(request=compile_statement(statement), lane=SimpleNamespace(namespace="main"))
-        return texts.recorded(call)
+        return statement_text.recorded(call)
 
     writes = [statement for statement, _ in compiled().values() if isinstance(statement, get_args(ast.Write))]
     assert len(writes) > 10
-    assert [one for one in writes if not text(one)] == [], "print it in kvql_server/sql/history/texts"
+    assert [one for one in writes if not text(one)] == [], "print it in kvql_server/sql/history/statement_text"
 
 
 @pytest.mark.parametrize("command", [name for name, known in COMMANDS.items() if known.right and known.explain])

@@ -214,7 +214,7 @@ def function_of(command: str | None) -> Statement:
     if HANDLERS[command].has_effects:
         function = partial(_with_effects, function, command or "")
     if COMMANDS[command or ""].writes:
-        function = partial(on_demand.texts.recording, function)
+        function = partial(on_demand.statement_text.recording, function)
     return function
 
 

@@ -48,8 +48,8 @@ if TYPE_CHECKING:
     from kvql_server.sql.expressions import execution as execution
     from kvql_server.sql.expressions import text as text
     from kvql_server.sql.history import as_of as as_of
-    from kvql_server.sql.history import texts as texts
-    from kvql_server.sql.history.texts import shapes as shapes
+    from kvql_server.sql.history import statement_text as statement_text
+    from kvql_server.sql.history.statement_text import shapes as shapes
     from kvql_server.statements import computed_keys as computed_keys
     from kvql_server.statements import constraints as constraints
     from kvql_server.statements import summaries as summaries
@@ -101,8 +101,8 @@ PACKAGES: Final = {
     "execution": "kvql_server.sql.expressions",
     "text": "kvql_server.sql.expressions",
     "as_of": "kvql_server.sql.history",
-    "texts": "kvql_server.sql.history",
-    "shapes": "kvql_server.sql.history.texts",
+    "statement_text": "kvql_server.sql.history",
+    "shapes": "kvql_server.sql.history.statement_text",
     "computed_keys": "kvql_server.statements",
     "summaries": "kvql_server.statements",
     "constraints": "kvql_server.statements",

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from typing import get_args
 
 import pytest
-from kvql_server.sql.history import texts
+from kvql_server.sql.history import statement_text
 
 import kvql
 from kvql import ast
@@ -79,7 +79,7 @@ def test_each_field_of_a_message_has_a_case():
 
 def test_each_field_of_a_message_changes_the_text_in_the_history():
     def line(request):
-        return texts.recorded(SimpleNamespace(request=request, lane=SimpleNamespace(namespace="other")))
+        return statement_text.recorded(SimpleNamespace(request=request, lane=SimpleNamespace(namespace="other")))
 
     fields, shown = set(), set()
     for tree in trees():

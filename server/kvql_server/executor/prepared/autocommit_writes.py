@@ -25,14 +25,14 @@ from kvql_server.executor import on_demand
 from kvql_server.request import idempotency
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.idempotency import Key, Overtaken, Progress, Remembered, Step, progress
-from kvql_server.sql.history import texts
+from kvql_server.sql.history import statement_text
 from kvql_server.statements import keys
 from kvql_server.statements.write import runs, writes
 from kvql_server.transaction import Transaction
 
 Autocommit = Callable[[Call, Statement, Remembered | None], Awaitable[Result]]
 """A function that carries out a statement in a transaction of its own, and commits it."""
-_WRITE: Final = partial(texts.recording, writes.write)
+_WRITE: Final = partial(statement_text.recording, writes.write)
 _ONCE_PER_RUN: Final = (Reason.INTEGER_DIVISION, Reason.STRING_COMPARED_WITH_NUMBER)
 _SLIPS_MAX: Final = 20
 _AS_RUN: Final = Handled(
@@ -103,7 +103,7 @@ async def _one_of_run(
     revision of its commit, or 0 if it failed."""
 
     def statement(transaction: Transaction, _: Call) -> Awaitable[Result]:
-        transaction.writes.record(texts.recorded(call, bounds[1] - bounds[0]))
+        transaction.writes.record(statement_text.recorded(call, bounds[1] - bounds[0]))
         # each attempt needs a run of its own, which gets the options of the namespace
         return writes.carry_out(transaction, call, run.only(*bounds))
 

@@ -34,8 +34,8 @@ if TYPE_CHECKING:
 
 _COMMIT_MODULES: Final = (
     "kvql_server.executor.transactions.autocommit",
-    "kvql_server.sql.history.texts.definitions",
-    "kvql_server.sql.history.texts.writes",
+    "kvql_server.sql.history.statement_text.definitions",
+    "kvql_server.sql.history.statement_text.writes",
     "kvql_server.transaction.index_use",
 )
 """The statement loads these on demand, which would take longer than all the rest that it does while writers wait."""

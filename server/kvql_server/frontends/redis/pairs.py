@@ -28,7 +28,7 @@ from kvql_server.model.write_metadata import KEPT
 from kvql_server.request.context import Call, value_limit
 from kvql_server.request.key_rule import padded
 from kvql_server.request.running_request import SHORT_BYTES
-from kvql_server.sql.history import texts
+from kvql_server.sql.history import statement_text
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.write import writes
 from kvql_server.statements.write.runs import Run
@@ -162,7 +162,7 @@ class Pairs:
     def run(self, command: Command, arguments: Sequence[bytes]) -> Awaitable[Any]:
         """Carry out a command. If it writes, record its name for the history."""
         if command.kind == "write":
-            self.transaction.writes.record(texts.plain(self.namespace, command.name))
+            self.transaction.writes.record(statement_text.plain(self.namespace, command.name))
         if (digest := self.transaction.digest) is not None:
             is_shown = self.shows_writes or command.kind != "write"
             self.returned_fields = read_fields.fields_of(command.name, arguments, digest) if is_shown else None

@@ -32,7 +32,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.key_rule import padded
 from kvql_server.request.running_request import SHORT_BYTES, Work
 from kvql_server.request.scheduler import TURN_S
-from kvql_server.sql.history import texts
+from kvql_server.sql.history import statement_text
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.runs import DEFAULT_TTL
@@ -152,7 +152,7 @@ class ShortCommands:
         self._call.request.namespace = self._set_call.request.namespace = namespace
         for has_ttl in (True, False):
             self._set_call.request.write.ttl_ms = int(has_ttl)
-            self._set_lines[has_ttl] = texts.recorded(self._set_call)
+            self._set_lines[has_ttl] = statement_text.recorded(self._set_call)
         call = session.executor.call(self._call.request, session.lane, session.principal, self._work)
         try:
             with closing(Transaction(call.engine, session.user, tracked=False)) as transaction:
@@ -203,7 +203,11 @@ class ShortCommands:
             replies.append(reply)
             if short.own:
                 plain = plain_set(request) if command.name in SET_NAMES else None
-                line = texts.plain(namespace, command.name) if plain is None else self._set_lines[plain.ttl_ms > 0]
+                line = (
+                    statement_text.plain(namespace, command.name)
+                    if plain is None
+                    else self._set_lines[plain.ttl_ms > 0]
+                )
                 if plain is not None:
                     sets += 1
                 if not short.commits:

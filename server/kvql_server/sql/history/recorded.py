@@ -29,7 +29,7 @@ from kvql_server.model.commit_statement_format import CUT
 from kvql_server.model.write_metadata import Facts, Kind, Path
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.trees import Node, walk
-from kvql_server.sql.history import texts
+from kvql_server.sql.history import statement_text
 from kvql_server.sql.history.effects import Effects, Write, lossy_casts
 from kvql_server.sql.history.recorded_reads import paths_in
 
@@ -193,7 +193,7 @@ def unchecked_casts(lines: str, names: Collection[str]) -> list[tuple[Path, str]
 
 
 def _of_text(text: str) -> list[Recorded]:
-    signs = texts.FACTS.get(text, "")
+    signs = statement_text.FACTS.get(text, "")
     pops = commit_statement_format.POPS in signs
     drains = pops or commit_statement_format.DRAINS in signs
     return [one._replace(pops=pops, drains=drains or one.drains) for one in _writes_in(text)]

@@ -380,9 +380,9 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
             transaction.writes.add(one, 0)
         sql_context(call).records_reads = COMMANDS[command].writes
         if sql_context(call).records_reads:
-            from kvql_server.sql.history import texts
+            from kvql_server.sql.history import statement_text
 
-            transaction.writes.record(texts.recorded(given))
+            transaction.writes.record(statement_text.recorded(given))
         code = Code(call, transaction.time, changing, ties=ties)
         kind = ByKeys
         if code.steps or not hasattr(ByKeys, command):

@@ -4,8 +4,8 @@ The engine keeps a history for each storage, and one for the definitions. ``merg
 decides what the user may see, ``commits`` describes one commit, and ``condition`` tests WHERE, with the ``keys`` of a
 commit if it names them.
 
-``sql.history.texts`` prints each request that writes, without its values. The text comes from the request, so a client
-cannot forge it, and a prepared statement prints it once. The engine keeps it with the history of each changed
+``sql.history.statement_text`` prints each request that writes, without its values. The text comes from the request, so
+a client cannot forge it, and a prepared statement prints it once. The engine keeps it with the history of each changed
 namespace, and never with a pair, which would outlive it. The same holds for the *origin*, which ``request.origin``
 makes from the session's id and from what its client claims.
 

@@ -17,7 +17,7 @@ from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.model.validation import is_head
 from kvql_server.request.context import Call
 from kvql_server.request.idempotency import Key
-from kvql_server.sql.history import texts
+from kvql_server.sql.history import statement_text
 from kvql_server.statements.write.runs import PUT, Run
 from kvql_server.transaction import Transaction
 
@@ -54,7 +54,7 @@ def built(call: Call, run: Run, storage: str, indexes: Sequence[int]) -> list[ba
     expires_at = call.expires_at(run.ttl_ms)
     origin = call.lane.origin.text
     keys, values, is_put = run.keys, run.values, run.mode == PUT
-    lines = {pairs: texts.recorded(call, pairs) + call.call_line for pairs in set(run.sizes or [1])}
+    lines = {pairs: statement_text.recorded(call, pairs) + call.call_line for pairs in set(run.sizes or [1])}
     bounds = list(run.bounds())
     return [
         base.Transaction(

@@ -23,7 +23,7 @@ from kvql_server.model.permitted_key_ranges import Reach
 from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
 from kvql_server.request.idempotency import Key
-from kvql_server.sql.history import retention, texts
+from kvql_server.sql.history import retention, statement_text
 from kvql_server.statements.keys import ERRORS_MAX, UPDATE_HINT, exists, missing
 from kvql_server.statements.write import committing
 from kvql_server.statements.write.runs import PUT, UPDATE, Run, check, granted, invalid_everywhere, note_replaced
@@ -100,7 +100,7 @@ class Batch:
         """For each UPDATE that replaces a document by a scalar: the key, the document and the new value."""
         self.completed = 0
         self.pairs = 0
-        self.line = texts.recorded(call) + call.call_line
+        self.line = statement_text.recorded(call) + call.call_line
         self.origin = call.lane.origin.text
         self.committed = 0
         self.revisions: dict[int, int] | None = {} if call.request.write.tell_revisions else None

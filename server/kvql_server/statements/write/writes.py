@@ -11,7 +11,7 @@ from kvql_server.engines.base import NEW_KEY, SYSTEM_NAMESPACE
 from kvql_server.model.validation import head_error, is_head
 from kvql_server.request.context import Call
 from kvql_server.request.key_rule import padded
-from kvql_server.sql.history import texts
+from kvql_server.sql.history import statement_text
 from kvql_server.statements.keys import AT_ONCE_MAX, UPDATE_HINT, exists, many, missing
 from kvql_server.statements.write.runs import PUT, UPDATE, UPSERT, Run, access, check, compute, note_replaced, read
 from kvql_server.transaction import Transaction
@@ -27,7 +27,7 @@ async def write(transaction: Transaction, call: Call) -> Result:
     run = await read(call)
     if run.count > 1:  # statements with one pair and with several have different texts
         for pairs in dict.fromkeys(run.sizes or ()):
-            transaction.writes.record(texts.recorded(call, pairs))
+            transaction.writes.record(statement_text.recorded(call, pairs))
     return await carry_out(transaction, call, run)
 
 

@@ -10,7 +10,7 @@ import pytest
 from kvql_server.model import commit_statement_format
 from kvql_server.sql.expressions.decompiler.styles import Shown
 from kvql_server.sql.expressions.text import text as shown
-from kvql_server.sql.history.texts import writes
+from kvql_server.sql.history.statement_text import writes
 
 import kvql
 from kvql import ast

@@ -22,7 +22,7 @@ def whole(style: Shown, request: pb.Request) -> str:
     """Print a statement of SQL without its values, or return an empty text."""
     try:
         if request.WhichOneof("command") not in SQL_COMMANDS:
-            from kvql_server.sql.history.texts import definitions
+            from kvql_server.sql.history.statement_text import definitions
 
             return definitions.statement(definitions.Parts(request, style), request)
         text = statement(Decompiler(request, style).statement())

@@ -89,16 +89,16 @@ def recorded(call: Call, pairs: int = 0) -> str:
         case "rename":
             return plain(namespace, "RENAME KEY ? TO ?")
         case "transfer":
-            from kvql_server.sql.history.texts import transfers
+            from kvql_server.sql.history.statement_text import copy_and_rename
 
-            return transfers.lines(request.transfer, namespace)
+            return copy_and_rename.lines(request.transfer, namespace)
         case "push":
             return plain(namespace, "PUSH ? ?" if len(request.push.values.types) == 1 else "PUSH ? ?, …")
         case "pop":
             return plain(namespace, "POP ?")
         case "expire":
             return plain(namespace, "EXPIRE ? ?" if request.expire.ttl_ms else "PERSIST ?")
-    from kvql_server.sql.history.texts import writes
+    from kvql_server.sql.history.statement_text import writes
 
     return writes.line(request, namespace)
 

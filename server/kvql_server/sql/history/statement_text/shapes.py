@@ -10,8 +10,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql_server.model.commit_statement_format import CUT, TEXT_MAX
 from kvql_server.sql.expressions.decompiler.styles import Shown
-from kvql_server.sql.history.texts import writes
-from kvql_server.sql.history.texts.definitions import flag, full_name, words
+from kvql_server.sql.history.statement_text import writes
+from kvql_server.sql.history.statement_text.definitions import flag, full_name, words
 
 _LIST: Final = re.compile(r"\bIN \(\?(?:, \?)+\)")
 """A list of values. Programs send one statement with lists of many lengths, so the length is no part of a shape."""
