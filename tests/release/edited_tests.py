@@ -31,7 +31,10 @@ _MOVED = {
     b"hashtable.sharing.writers.": b"hashtable.multiprocess.writers.",
     b"kvql_server.frontends.local.write_turn.": b"kvql_server.frontends.local.single_writer_lock.",
     b"kvql_server.request.work.": b"kvql_server.request.running_request.",
+    b"kvql_server.sql.operators.inputs.": b"kvql_server.sql.operators.client_row_scans.",
     b"local import write_turn": b"local import single_writer_lock as write_turn",
+    b"operators import inputs as": b"operators import client_row_scans as",
+    b"operators import inputs": b"operators import client_row_scans as inputs",
 }
 """The private names that the release's tests use, and where they are now."""
 

@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import duckdb
 import pytest
-from kvql_server.sql.operators import inputs
+from kvql_server.sql.operators import client_row_scans
 
 import kvql
 from kvql.errors import Reason
@@ -71,7 +71,7 @@ def test_a_result_matches_or_has_a_notice(seed, tmp_path, monkeypatch):
     code = write_files(rng, tmp_path)
     with_vectors = seed % 2
     if with_vectors:
-        monkeypatch.setattr(inputs, "COLUMNAR_ROWS", 0)
+        monkeypatch.setattr(client_row_scans, "COLUMNAR_ROWS", 0)
     with (
         columns.forced(columns.SMALL) if with_vectors else columns.without(),
         kvql.connect(":memory:", files=tmp_path, autocommit=True) as con,

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.sql.operators import inputs as operators
+from kvql_server.sql.operators import client_row_scans
 from kvql_server.sql.operators.columnar import inputs as columnar
 from kvql_server.sql.vectors.dictionary import Dictionary
 
@@ -188,7 +188,7 @@ QUERIES = [
 def test_a_file_answers_as_its_import(
     tmp_path: Path, name: str, columnar_rows: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(operators, "COLUMNAR_ROWS", columnar_rows)
+    monkeypatch.setattr(client_row_scans, "COLUMNAR_ROWS", columnar_rows)
     varied(tmp_path, 4000)
     with connect(":memory:", files=tmp_path) as client:
         client.run(f"IMPORT FROM '{name}' INTO pairs")

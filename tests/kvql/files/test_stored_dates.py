@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from kvql_server.sql.operators import inputs
+from kvql_server.sql.operators import client_row_scans
 from kvql_shell.render.messages import message
 
 import kvql
@@ -122,7 +122,7 @@ def test_a_repeated_join_warns_each_time(load: Importer) -> None:
 
 @pytest.mark.parametrize("columnar_rows", [0, 10_000])
 def test_a_year_beside_the_dates_of_a_file(load: Importer, monkeypatch: pytest.MonkeyPatch, columnar_rows: int) -> None:
-    monkeypatch.setattr(inputs, "COLUMNAR_ROWS", columnar_rows)
+    monkeypatch.setattr(client_row_scans, "COLUMNAR_ROWS", columnar_rows)
     (load.folder / "a.csv").write_text("id,day\n1,12/31/2025\n2,1/15/2026\n")
     assert load.con.execute("SELECT id FROM 'a.csv' WHERE day < '2026'").fetchall() == [(1,)]
 

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 import pytest
-from kvql_server.sql.operators import inputs as operators
+from kvql_server.sql.operators import client_row_scans
 
 from kvql.files.readers import delimited
 from kvql.result import WarningNotice
@@ -73,7 +73,7 @@ def test_a_column_sorts_and_compares_by_time(
     shown: str,
     constants: str,
 ) -> None:
-    monkeypatch.setattr(operators, "COLUMNAR_ROWS", columnar_rows)
+    monkeypatch.setattr(client_row_scans, "COLUMNAR_ROWS", columnar_rows)
     write(load, name, cells.split("|"))
     assert column(load, f"SELECT n FROM '{name}' ORDER BY c") == [0, 1, 2]
     assert [row["c"] for row in load.asked(name)[::-1]] == cells.split("|")
@@ -92,7 +92,7 @@ def test_a_column_sorts_and_compares_by_time(
 def test_columns_of_other_spellings_compare_by_time(
     load: Importer, monkeypatch: pytest.MonkeyPatch, columnar_rows: int, later: str
 ) -> None:
-    monkeypatch.setattr(operators, "COLUMNAR_ROWS", columnar_rows)
+    monkeypatch.setattr(client_row_scans, "COLUMNAR_ROWS", columnar_rows)
     (load.folder / "a.csv").write_text(f"n,a,b\n1,2026-01-05T09:00:00Z,{later}\n2,,{later}\n")
     assert column(load, "SELECT a < b FROM 'a.csv'") == [True, None]
     assert column(load, "SELECT n FROM 'a.csv' WHERE a BETWEEN '2026-01-05' AND b") == [1]
@@ -103,7 +103,7 @@ def test_columns_of_other_spellings_compare_by_time(
 def test_texts_get_the_cell_and_times_its_meaning(
     load: Importer, monkeypatch: pytest.MonkeyPatch, name: str, columnar_rows: int
 ) -> None:
-    monkeypatch.setattr(operators, "COLUMNAR_ROWS", columnar_rows)
+    monkeypatch.setattr(client_row_scans, "COLUMNAR_ROWS", columnar_rows)
     write(load, name, ["31.12.2025", "02.01.2026", "01.02.2026"])
     write(load, "iso.csv", ["2026-01-02"])
     for condition in (

@@ -59,7 +59,7 @@ def test_parquet(load: Importer, monkeypatch: pytest.MonkeyPatch, package: str) 
     pq.write_table(table, load.folder / "yr=2025/a.parquet", use_deprecated_int96_timestamps=True)
     assert [row["rate"] for row in load.asked("yr=2025/a.parquet")] == [Decimal("0.1"), Decimal("2.5")]
     for columnar_rows in (0, 10_000):
-        monkeypatch.setattr("kvql_server.sql.operators.inputs.COLUMNAR_ROWS", columnar_rows)
+        monkeypatch.setattr("kvql_server.sql.operators.client_row_scans.COLUMNAR_ROWS", columnar_rows)
         found = rows(load, "SELECT at, yr FROM 'yr=2025/a.parquet' WHERE rate = 0.1 AND yr = 2025")
         assert found == [("9999-12-31 00:00:00", 2025)]
         assert rows(load, "SELECT rate FROM '*/*.parquet' WHERE at = '1500-01-01'") == [(Decimal("2.5"),)]

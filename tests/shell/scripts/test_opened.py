@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.sql.operators import inputs
+from kvql_server.sql.operators import client_row_scans
 from kvql_shell.display.output import Output
 from kvql_shell.render import Format, Style
 from kvql_shell.scripts.data_file import Opened, namespace_of
@@ -129,7 +129,7 @@ def answer(client: Client, query: str) -> Any:
 def test_queries_read_the_file_as_they_read_its_pairs(
     tmp_path: Path, name: str, columnar_rows: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(inputs, "COLUMNAR_ROWS", columnar_rows)
+    monkeypatch.setattr(client_row_scans, "COLUMNAR_ROWS", columnar_rows)
     varied(tmp_path, 2500)
     queries = [
         *[query.format("a") for query in QUERIES],
@@ -198,7 +198,7 @@ def test_files_after_from(kvql: Kvql, tmp_path: Path) -> None:
 @pytest.mark.parametrize(("name", "columnar_rows"), [("a.csv", 0), ("keyed.csv", 10_000), ("a.jsonl", 10_000)])
 @pytest.mark.parametrize(("cells", "constants"), [(one[0], one[2]) for one in COLUMNS if one[2]])
 def test_dates_compare_by_time_before_and_after_a_write(tmp_path, monkeypatch, name, columnar_rows, cells, constants):
-    monkeypatch.setattr(inputs, "COLUMNAR_ROWS", columnar_rows)
+    monkeypatch.setattr(client_row_scans, "COLUMNAR_ROWS", columnar_rows)
     head, line = {
         "a.csv": ("n;c\n", "{0};{1}\n"),
         "keyed.csv": ("key;n;c\n", "k{0};{0};{1}\n"),

@@ -15,7 +15,16 @@ from kvql_server.frontends.local.session import LocalSession
 from kvql_server.frontends.postgres import copy_columns, copy_formats, statement_fast_path
 from kvql_server.request import memory
 from kvql_server.sql.expressions import index_predicates
-from kvql_server.sql.operators import awaited, leading, sources, spilling, spools, stopping, subqueries, tables
+from kvql_server.sql.operators import (
+    deferred_index_scan,
+    index_top_n,
+    sources,
+    spilling,
+    spools,
+    subqueries,
+    subquery_early_exit,
+    tables,
+)
 from kvql_server.sql.operators.columnar import evaluation
 from kvql_server.sql.planning import access, dependent, narrowing, paging
 from kvql_server.sql.reading import index_choice, indexed, members
@@ -228,21 +237,21 @@ _EARLY: Changes = {
     tables: {"ROWS_FEW": 0},
     access: {"CHOSEN_COST": 2},
     sources: {"WALK_GAIN": 0},
-    stopping: {"FIRST_PARTNERS": 1, "PARTNERS_FEW": 0},
+    subquery_early_exit: {"FIRST_PARTNERS": 1, "PARTNERS_FEW": 0},
     dependent: {"columns_in": dependent.columns_in},
 }
 _STOPPING = Road(
     "pages",
     (
-        (leading.Walk, "is_certain"),
-        (stopping.Enough, "_sought"),
-        (stopping.Demand, "lacking"),
+        (index_top_n.Walk, "is_certain"),
+        (subquery_early_exit.Enough, "_sought"),
+        (subquery_early_exit.Demand, "lacking"),
         (subqueries.Apply, "_should_ask"),
-        (awaited.Awaited, "_values"),
+        (deferred_index_scan.Awaited, "_values"),
         (narrowing, "_values"),
         (dependent, "_exact_key"),
         (index_choice, "for_ends"),
-        (leading, "_first"),
+        (index_top_n, "_first"),
         (sources.Scan, "_shorter_walk"),
         (indexed.Rounds, "_turn"),
     ),

@@ -21,7 +21,7 @@ from kvql_server.sql.expressions.memory_metering import may_be_long
 from kvql_server.sql.expressions.trees import Node, Slot, blamed
 from kvql_server.sql.operators.base import Batches, Operator, columnar, peeked
 from kvql_server.sql.operators.batches import Batch
-from kvql_server.sql.operators.rows import Distinct
+from kvql_server.sql.operators.filter_limit_distinct import Distinct
 from kvql_server.sql.operators.sorting import SortKey, sort_keys
 from kvql_server.sql.operators.sources import Given
 from kvql_server.sql.reading.sorted_rows import in_order

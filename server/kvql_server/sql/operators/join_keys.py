@@ -20,8 +20,8 @@ from kvql.errors import Error
 from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.operators.base import Batches, Operator, is_of_rows
 from kvql_server.sql.operators.batches import Batch, with_nulls
+from kvql_server.sql.operators.filter_limit_distinct import Compute
 from kvql_server.sql.operators.joins import Equality, HashJoin, Test, with_unmatched
-from kvql_server.sql.operators.rows import Compute
 
 
 class GuardedKeys(Compute):

@@ -34,17 +34,17 @@ from kvql_server.sql.expressions.trees import Node, Slot, blamed
 from kvql_server.sql.expressions.untyped import ComparedField
 from kvql_server.sql.operators.base import Batches, Operator, chained, columnar, is_of_rows, peeked
 from kvql_server.sql.operators.batches import BATCH_ROWS, Batch, with_nulls
-from kvql_server.sql.operators.rows import KEY_BYTES, watched
+from kvql_server.sql.operators.filter_limit_distinct import KEY_BYTES, watched
 from kvql_server.sql.operators.sources import Given, Listed, Scan
 from kvql_server.sql.reading import index_choice
 from kvql_server.transaction.key_pages import usual_count
 
 if TYPE_CHECKING:
-    from kvql_server.sql.operators.joined_dates import JoinedDates
+    from kvql_server.sql.operators.join_date_mismatches import JoinedDates
     from kvql_server.sql.operators.mixed_keys import MixedKeys
     from kvql_server.sql.operators.spilling import Spill
     from kvql_server.sql.operators.spools import Spool
-    from kvql_server.sql.operators.stopping import Demand
+    from kvql_server.sql.operators.subquery_early_exit import Demand
 
 Partners: TypeAlias = AsyncIterator[tuple[Any, Batch]]
 """A list or an array of numbers of rows in ascending order, each as often as it has partners, and a batch with these

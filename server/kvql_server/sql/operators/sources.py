@@ -28,8 +28,8 @@ from kvql_server.sql.expressions.untyped import ComparedField
 from kvql_server.sql.operators import tables
 from kvql_server.sql.operators.base import Batches, Context, Operator, chained, columnar
 from kvql_server.sql.operators.batches import ONE_ROW, Batch
-from kvql_server.sql.operators.listings import Listing
-from kvql_server.sql.operators.rows import Combine, Seen, Side
+from kvql_server.sql.operators.filter_limit_distinct import Combine, Seen, Side
+from kvql_server.sql.operators.shared_catalog_rows import Listing
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.reading.explain import described
 from kvql_server.sql.reading.index_choice import VALUES_MAX, Lookup, Ordering, for_values
@@ -38,7 +38,7 @@ from kvql_server.sql.reading.pushdown import Pushed
 
 if TYPE_CHECKING:
     from kvql_server.engines.column_cache.frame import Frame, View
-    from kvql_server.sql.operators.awaited import Awaited
+    from kvql_server.sql.operators.deferred_index_scan import Awaited
     from kvql_server.sql.operators.member_tables import Items
     from kvql_server.sql.operators.spilling import Spill
     from kvql_server.sql.operators.spools import Spool

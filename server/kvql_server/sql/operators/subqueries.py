@@ -25,8 +25,8 @@ from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.operators.base import Batches, Operator, columnar, is_of_rows, peeked
 from kvql_server.sql.operators.batches import BATCH_ROWS, ONE_ROW, Batch
 from kvql_server.sql.operators.evaluation import Evaluator
+from kvql_server.sql.operators.filter_limit_distinct import KEY_BYTES
 from kvql_server.sql.operators.joins import Join, Partners
-from kvql_server.sql.operators.rows import KEY_BYTES
 from kvql_server.sql.operators.sources import Given, Scan
 from kvql_server.sql.vectors.base import Constant
 

@@ -21,9 +21,9 @@ A query that needs only its first rows stops early, in one of three ways:
   has the other direction, it reads the last ties from their other end (``reading.indexed``).
 - For the same on a joined table, on groups, on a UNION, or for a window that never looks ahead, such as ``rank``: the
   whole plan runs on the first entries of an index, and again on more until its first rows are certain.
-  ``planning.tracing`` finds the scans, and their partners follow them (``operators.leading``).
+  ``planning.tracing`` finds the scans, and their partners follow them (``operators.index_top_n``).
 - For EXISTS, LIMIT, ``min`` or ``max`` in a subquery: each outer row gets a few partners, and more only while it lacks
-  rows (``operators.stopping``).
+  rows (``operators.subquery_early_exit``).
 
 Each way gives up after a limited number of rows, and the query then reads as it would without it. For a page with
 ``IN (SELECT …)``, the scan has both indexes. It counts the entries for the values of the subquery, and then takes the

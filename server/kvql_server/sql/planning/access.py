@@ -29,7 +29,7 @@ from kvql_server.sql.expressions.scope import Found, type_of_field
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
 from kvql_server.sql.expressions.typed_tree import Bindings, TypedNode
 from kvql_server.sql.operators import tables
-from kvql_server.sql.operators.rows import Filter
+from kvql_server.sql.operators.filter_limit_distinct import Filter
 from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.operators.subqueries import Subquery

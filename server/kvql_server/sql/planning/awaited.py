@@ -11,7 +11,7 @@ from kvql_server.sql.expressions.index_predicates import MIRRORED, Condition
 from kvql_server.sql.expressions.indexable_columns import compare_as_stored
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, Slot, terms_of, walk
 from kvql_server.sql.expressions.typed_tree import Bindings
-from kvql_server.sql.operators.awaited import Awaited
+from kvql_server.sql.operators.deferred_index_scan import Awaited
 from kvql_server.sql.operators.sources import OneRow, Scan
 from kvql_server.sql.planning.flow import Flow
 

@@ -40,7 +40,7 @@ from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, SUBQUERY, VOLATIL
 from kvql_server.sql.operators import windows
 from kvql_server.sql.operators.aggregation import Aggregate, Call
 from kvql_server.sql.operators.base import Operator
-from kvql_server.sql.operators.rows import Filter
+from kvql_server.sql.operators.filter_limit_distinct import Filter
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Count, Given, Once, Scan
 from kvql_server.sql.operators.windows import End, Frame, Window

@@ -29,7 +29,7 @@ from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.functions import Aggregate, RowFunction
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, VOLATILE, WINDOW, Node, Reference, blamed, walk
 from kvql_server.sql.operators.base import Context
-from kvql_server.sql.operators.rows import Limit
+from kvql_server.sql.operators.filter_limit_distinct import Limit
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.planning.binding import Aliases, refuse
 from kvql_server.sql.planning.joining import Group, Joiner
@@ -297,7 +297,7 @@ class ClauseBinder:
         command, context = self._command, self._context
         if not (command.with_ties or command.HasField("limit_expression") or command.HasField("offset_expression")):
             return []
-        from kvql_server.sql.operators.bounds import count_of
+        from kvql_server.sql.operators.dynamic_limit import count_of
 
         if command.with_ties and not command.order_by:
             raise errors.error(errors.SYNTAX, "WITH TIES cannot be specified without ORDER BY clause")

@@ -14,7 +14,7 @@ from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import walk
 from kvql_server.sql.operators.aggregation import Call
 from kvql_server.sql.operators.base import Operator
-from kvql_server.sql.operators.rows import Append, Compute, Filter, Limit, Pass, Side
+from kvql_server.sql.operators.filter_limit_distinct import Append, Compute, Filter, Limit, Pass, Side
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.planning import access, narrowing

@@ -23,8 +23,8 @@ from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_typ
 from kvql_server.sql.expressions.trees import ROWS, SUBQUERY, VOLATILE, Node, Slot, blamed, rebuilt, walk
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.evaluation import Evaluator
+from kvql_server.sql.operators.filter_limit_distinct import Compute, Distinct, Filter
 from kvql_server.sql.operators.joins import Expand, Producer
-from kvql_server.sql.operators.rows import Compute, Distinct, Filter
 from kvql_server.sql.operators.sorting import SortKey
 from kvql_server.sql.operators.subqueries import Apply, Question, Subquery
 from kvql_server.sql.planning.binding import refuse

@@ -30,8 +30,8 @@ from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, of_slot, terms_of, walk
 from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.operators.base import Context, Operator
+from kvql_server.sql.operators.filter_limit_distinct import Compute
 from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Probe, Test
-from kvql_server.sql.operators.rows import Compute
 from kvql_server.sql.operators.sources import Given, Listed, OneRow, Scan
 from kvql_server.sql.planning import access, implied, narrowing
 from kvql_server.sql.planning.flow import Flow, share
@@ -365,7 +365,7 @@ class Joiner:
             bindings = self._check(link.condition)
             operands = [bindings[node].item for node in (link.known, link.own) if node in bindings]
             if len(operands) == 2 and doubts.compares_computed_texts(operands, builder.rules.dialect):
-                from kvql_server.sql.operators.joined_dates import JoinedDates
+                from kvql_server.sql.operators.join_date_mismatches import JoinedDates
 
                 check = doubts.of_computed(builder, pb.OP_EQ, operands)
                 check = check.for_outer_join() if is_outer else check

@@ -8,7 +8,7 @@ from typing import Final
 from kvql_server.sql.expressions.indexable_columns import family_of
 from kvql_server.sql.operators import tables
 from kvql_server.sql.operators.base import Operator
-from kvql_server.sql.operators.leading import Leading, Narrowed, Nulls, Walk
+from kvql_server.sql.operators.index_top_n import Leading, Narrowed, Nulls, Walk
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.planning import access, narrowing, tracing
 from kvql_server.sql.planning.tracing import Origin

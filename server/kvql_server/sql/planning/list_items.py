@@ -12,8 +12,8 @@ from kvql.language.names import MEMBER
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions.index_predicates import MIRRORED
 from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.operators.filter_limit_distinct import Compute, Filter, Pass
 from kvql_server.sql.operators.member_tables import Items, MemberTable
-from kvql_server.sql.operators.rows import Compute, Filter, Pass
 from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.operators.subqueries import Subquery

@@ -14,7 +14,7 @@ from kvql_server.sql.expressions.library import implicit
 from kvql_server.sql.expressions.library.operand_types import common
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Context
-from kvql_server.sql.operators.rows import Side
+from kvql_server.sql.operators.filter_limit_distinct import Side
 
 
 def _wanted(context: Context, column: Sequence[Slot]) -> list[SqlType | None]:

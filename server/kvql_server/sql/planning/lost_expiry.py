@@ -14,7 +14,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import Node, Reference, walk
-from kvql_server.sql.operators.rows import Watcher
+from kvql_server.sql.operators.filter_limit_distinct import Watcher
 from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.names import Pairs
 

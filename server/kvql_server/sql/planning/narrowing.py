@@ -22,9 +22,9 @@ from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, wa
 from kvql_server.sql.operators import tables
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Context, Operator
+from kvql_server.sql.operators.filter_limit_distinct import Append, Compute, Distinct, Limit, Pass
+from kvql_server.sql.operators.index_top_n import Narrowed
 from kvql_server.sql.operators.joins import HashJoin, Probe
-from kvql_server.sql.operators.leading import Narrowed
-from kvql_server.sql.operators.rows import Append, Compute, Distinct, Limit, Pass
 from kvql_server.sql.operators.sources import Given, Listed, Named, Scan, Shared
 from kvql_server.sql.operators.subqueries import Apply, Subquery
 from kvql_server.sql.planning import access, tracing

@@ -10,8 +10,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.operators.aggregation import Call
 from kvql_server.sql.operators.base import Operator
-from kvql_server.sql.operators.leading import Leading
-from kvql_server.sql.operators.rows import Compute, Filter, Pass
+from kvql_server.sql.operators.filter_limit_distinct import Compute, Filter, Pass
+from kvql_server.sql.operators.index_top_n import Leading
 from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.sources import Named, Scan, Shared
 from kvql_server.sql.operators.windows import FOLLOWING, Frame, Window

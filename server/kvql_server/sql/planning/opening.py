@@ -31,7 +31,7 @@ from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import CASTS, Node
 from kvql_server.sql.history import as_of
-from kvql_server.sql.operators.listings import Listing
+from kvql_server.sql.operators.shared_catalog_rows import Listing
 from kvql_server.sql.operators.tables import Table
 from kvql_server.transaction import Transaction
 
@@ -307,7 +307,7 @@ def _view(record: Namespace, commands: list[pb.SelectCommand], sights: dict[int,
 async def _add_inputs(call: Call, queries: dict[int, Query]) -> None:
     from kvql.protocol.inputs import LENT
     from kvql_server.request import uploaded_rows
-    from kvql_server.sql.operators.inputs import column_types
+    from kvql_server.sql.operators.client_row_scans import column_types
 
     await uploaded_rows.receive(call)
     lent = [LENT.get(given.token) if call.principal.local else None for given in call.statement.inputs]

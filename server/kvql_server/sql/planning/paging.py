@@ -10,8 +10,8 @@ from typing import Final
 from kvql.support.records import NamedTuple
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.operators.base import Operator
-from kvql_server.sql.operators.leading import Leading
-from kvql_server.sql.operators.rows import Limit
+from kvql_server.sql.operators.filter_limit_distinct import Limit
+from kvql_server.sql.operators.index_top_n import Leading
 from kvql_server.sql.operators.sorting import Sort
 
 _STEPS: Final = (128, 1024, 4096, 8192)

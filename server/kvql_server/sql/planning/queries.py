@@ -22,7 +22,7 @@ from kvql_server.sql.expressions.code_fragments import malformed
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, MEMBER_TYPE, OperandType
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.operators.base import Context
-from kvql_server.sql.operators.rows import Append, Distinct, Side, Subtract, Watcher
+from kvql_server.sql.operators.filter_limit_distinct import Append, Distinct, Side, Subtract, Watcher
 from kvql_server.sql.operators.sources import Given, Named, Once, Recursion, Shared
 from kvql_server.sql.operators.subqueries import Subquery
 from kvql_server.sql.planning import selects

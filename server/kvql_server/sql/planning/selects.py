@@ -13,8 +13,8 @@ from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import EFFECT, ROWS, SUBQUERY, VOLATILE, WINDOW, Node, Slot, terms_of, walk
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
+from kvql_server.sql.operators.filter_limit_distinct import Compute, Distinct, Filter, Limit, Pass, Watcher
 from kvql_server.sql.operators.joins import HashJoin, Join
-from kvql_server.sql.operators.rows import Compute, Distinct, Filter, Limit, Pass, Watcher
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import OneRow, Scan
 from kvql_server.sql.operators.subqueries import Apply
@@ -364,7 +364,7 @@ def _limit(flow: Flow, clauses: Clauses, orders: Sequence[Slot], each: Sequence[
     """Add LIMIT and OFFSET, unless the sort has done their work. WITH TIES compares the slots ``orders``."""
     command = clauses.command
     if clauses.bounds:
-        from kvql_server.sql.operators.bounds import Bounded
+        from kvql_server.sql.operators.dynamic_limit import Bounded
 
         counts = _counts(flow, clauses.bounds)
         flow.last = Bounded(flow.last, counts, each, orders if command.with_ties else ())

@@ -28,8 +28,8 @@ from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandT
 from kvql_server.sql.expressions.scope import type_of_field
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, VOLATILE, WINDOW, Node, Slot
 from kvql_server.sql.operators.base import Operator
+from kvql_server.sql.operators.filter_limit_distinct import Compute
 from kvql_server.sql.operators.joins import Expand, Join, Producer
-from kvql_server.sql.operators.rows import Compute
 from kvql_server.sql.operators.sources import Listed, OneRow, Scan
 from kvql_server.sql.operators.sources import Named as NamedRows
 from kvql_server.sql.operators.sources import Shared as SharedRows
@@ -164,7 +164,7 @@ class From:
             if table.lent is None:
                 scan: Operator = Scan(self._context, table, member.keys, member.entries)
             else:
-                from kvql_server.sql.operators.inputs import InputPairs
+                from kvql_server.sql.operators.client_row_scans import InputPairs
 
                 scan = InputPairs(self._context, table.lent, member.keys, member.entries)
             return _side(member, Unit(frozenset(member.slots), scan, member.name))
@@ -238,7 +238,7 @@ class From:
         return plan._replace(names=own, slots=plan.slots[: len(own)])
 
     def _input(self, at: int, source: pb.Source) -> Side:
-        from kvql_server.sql.operators.inputs import InputRows
+        from kvql_server.sql.operators.client_row_scans import InputRows
 
         given, lent = self._query.inputs[at]
         if not given.columns:
@@ -249,7 +249,7 @@ class From:
         return _side(member, Unit(frozenset(rows.added), rows, member.name))
 
     def _report(self, report: ReportSource, source: pb.Source) -> Side:
-        from kvql_server.sql.operators.reports import ReportRows
+        from kvql_server.sql.operators.report_scans import ReportRows
 
         context = self._context
         slots = [context.slot(_type_in_report(column.type), column.name) for column in report.columns]
@@ -261,7 +261,7 @@ class From:
         return self._of_plan(Plan(reader, reader.added, [column.name for column in report.columns]), None, source)
 
     def _summary(self, source: pb.Source) -> Side:
-        from kvql_server.sql.operators.summary import COLUMNS, Summary
+        from kvql_server.sql.operators.summarize import COLUMNS, Summary
 
         self._queries.summarized.add(source.query)
         plan = self._queries.plan(source.query, self._queries.nest_in(self._nest), None)

@@ -1,4 +1,4 @@
-"""Plan ``operators.stopping`` for a subquery that reads outer values and needs only its first rows."""
+"""Plan ``operators.subquery_early_exit`` for a subquery that reads outer values and needs only its first rows."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.trees import Node, Slot, terms_of
 from kvql_server.sql.operators import tables
 from kvql_server.sql.operators.base import Operator
+from kvql_server.sql.operators.filter_limit_distinct import Compute, Filter, Pass
 from kvql_server.sql.operators.joins import HashJoin, Join
-from kvql_server.sql.operators.rows import Compute, Filter, Pass
 from kvql_server.sql.operators.sorting import SortKey
 from kvql_server.sql.operators.sources import Given, Scan
-from kvql_server.sql.operators.stopping import Demand, Enough, Part, Seeker
 from kvql_server.sql.operators.subqueries import Apply, Lateral
+from kvql_server.sql.operators.subquery_early_exit import Demand, Enough, Part, Seeker
 from kvql_server.sql.planning import access, tracing
 from kvql_server.sql.planning.leading import ordering_of
 

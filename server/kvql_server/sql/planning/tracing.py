@@ -18,8 +18,8 @@ from kvql_server.sql.expressions.library.environment import OWN
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Nodes, Slot, rebuilt, walk
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
+from kvql_server.sql.operators.filter_limit_distinct import Append, Compute, Distinct, Filter, Pass, Side
 from kvql_server.sql.operators.joins import HashJoin, Join
-from kvql_server.sql.operators.rows import Append, Compute, Distinct, Filter, Pass, Side
 from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.sources import Named, Recursion, Scan, Shared
 from kvql_server.sql.operators.subqueries import Apply

@@ -15,7 +15,7 @@ from kvql_server.sql.expressions.indexable_columns import compare_as_stored, fam
 from kvql_server.sql.expressions.trees import Node, Slot, terms_of
 from kvql_server.sql.operators import tables
 from kvql_server.sql.operators.base import Context
-from kvql_server.sql.operators.rows import Append, Limit, Side
+from kvql_server.sql.operators.filter_limit_distinct import Append, Limit, Side
 from kvql_server.sql.operators.sources import Given, Scan
 from kvql_server.sql.operators.subqueries import Question, Subquery
 from kvql_server.sql.planning import access, narrowing

@@ -25,8 +25,8 @@ from kvql_server.sql.expressions.decoding import lone
 from kvql_server.sql.expressions.misspelt_names import Program
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, SUBQUERY, WINDOW, Node, Slot
 from kvql_server.sql.operators.base import Context, Operator
+from kvql_server.sql.operators.filter_limit_distinct import Distinct
 from kvql_server.sql.operators.projection import Feed
-from kvql_server.sql.operators.rows import Distinct
 from kvql_server.sql.operators.sources import Given, OneRow, Scan
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning import calls, joining

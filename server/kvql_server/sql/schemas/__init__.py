@@ -13,7 +13,7 @@ from kvql.values import zones
 from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call
 from kvql_server.sql.context import sql_context
-from kvql_server.sql.operators.listings import Listing
+from kvql_server.sql.operators.shared_catalog_rows import Listing
 from kvql_server.sql.schemas import (
     activity,
     budgets,

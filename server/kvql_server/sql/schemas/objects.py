@@ -38,7 +38,7 @@ from kvql_server.sql.ddl_printing.name_qualification import QUALIFIED, Spelling
 from kvql_server.sql.ddl_printing.printing import Printer
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.partial_indexes import column_of
-from kvql_server.sql.operators.listings import Listing
+from kvql_server.sql.operators.shared_catalog_rows import Listing
 from kvql_server.sql.schemas.dump_names import with_free_names
 from kvql_server.sql.schemas.layouts import LAYOUTS, RESERVED
 from kvql_server.sql.session_settings import SessionSettings, settings_of

@@ -24,5 +24,5 @@ A scan of 10,000 pairs reads columns (ADR 30), and so does one of 750 when it is
 
 With ``FROM 'sales.csv'``, the client opens the file under the rules of IMPORT (``kvql.files.querying``), so a text that
 reaches a port cannot read one. A first pass checks all rows. The request names an *input*: a store in process borrows
-its pieces, and a server gets the named columns. ``operators.inputs`` turns one piece at a time into vectors.
+its pieces, and a server gets the named columns. ``operators.client_row_scans`` turns one piece at a time into vectors.
 """

@@ -27,7 +27,7 @@ from kvql_server.sql.expressions import runtime
 from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.constants import Constants, Known
 from kvql_server.sql.expressions.memory_metering import operand_bytes_max
-from kvql_server.sql.operators.listings import Listing
+from kvql_server.sql.operators.shared_catalog_rows import Listing
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning import opening
 from kvql_server.sql.planning.queries import Planner

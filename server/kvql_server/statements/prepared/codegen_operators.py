@@ -34,8 +34,18 @@ from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.batches import Batch
+from kvql_server.sql.operators.filter_limit_distinct import (
+    Append,
+    Combine,
+    Compute,
+    Distinct,
+    Filter,
+    Limit,
+    Pass,
+    Subtract,
+    Watcher,
+)
 from kvql_server.sql.operators.joins import Expand, HashJoin, Join, KeyJoin, Probe
-from kvql_server.sql.operators.rows import Append, Combine, Compute, Distinct, Filter, Limit, Pass, Subtract, Watcher
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Count, Given, Named, OneRow, Recursion, Scan, Shared, keys_in, part_for
 from kvql_server.sql.operators.subqueries import Apply, Lateral, Subquery, result_of

@@ -39,7 +39,7 @@ from kvql_server.sql.expressions.library.date_string_comparisons import Dates
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.memory_metering import Meter
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
-from kvql_server.sql.operators.listings import Listing
+from kvql_server.sql.operators.shared_catalog_rows import Listing
 from kvql_server.sql.reading.index_choice import Lookup
 from kvql_server.sql.reading.pushdown import Pushed
 from kvql_server.statements.prepared.codegen import need

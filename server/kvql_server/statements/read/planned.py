@@ -22,7 +22,7 @@ from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import costs, steps_of
 from kvql_server.sql.expressions.memory_metering import row_too_large
 from kvql_server.sql.operators.base import columnar, peeked
-from kvql_server.sql.operators.rows import Limit, Pass
+from kvql_server.sql.operators.filter_limit_distinct import Limit, Pass
 from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning.names import NeedsRows

@@ -15,7 +15,7 @@ from kvql_server.engines.entries import Entry
 from kvql_server.executor import Lane, step
 from kvql_server.request.context import Call
 from kvql_server.request.running_request import Work
-from kvql_server.sql.operators import stopping, tables
+from kvql_server.sql.operators import subquery_early_exit, tables
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.planning import implied, queries
 from kvql_server.statements.prepared import plan_cache, plan_state, policy
@@ -190,7 +190,7 @@ def test_a_query_is_planned_until_its_constants_have_changed(con, plannings, tex
 )
 def test_a_plan_that_stops_early_is_kept(con, plannings, monkeypatch, text):
     monkeypatch.setattr(tables, "ROWS_FEW", 0)
-    monkeypatch.setattr(stopping, "PARTNERS_FEW", 0)
+    monkeypatch.setattr(subquery_early_exit, "PARTNERS_FEW", 0)
     test_a_query_is_planned_until_its_constants_have_changed(con, plannings, text)
 
 

@@ -16,7 +16,7 @@ from kvql_server.engines.column_cache.growing import Array
 from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.batches import Batch
-from kvql_server.sql.operators.inputs import entries_of, keys_of
+from kvql_server.sql.operators.client_row_scans import entries_of, keys_of
 from kvql_server.sql.vectors import decoding, documents
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.dictionary import Dictionary

@@ -17,7 +17,7 @@ from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Batches, Operator
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.columnar.batches import Gathering
-from kvql_server.sql.operators.stopping import Demand
+from kvql_server.sql.operators.subquery_early_exit import Demand
 from kvql_server.sql.vectors import documents
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.by_rows import BATCH_BYTES_MAX

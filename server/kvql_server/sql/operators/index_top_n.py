@@ -1,4 +1,4 @@
-"""Find the first rows of a sorted result by running its plan on the beginning of an index.
+"""Find the top N rows of a sorted result by running its plan on the first entries of an index.
 
 The plan runs with a scan that reads only the first entries. Result rows that are sorted before the last of them
 are *certain*: no other pair can change them, or come before them. If they are too few, the plan runs again on more

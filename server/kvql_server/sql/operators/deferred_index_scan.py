@@ -1,4 +1,4 @@
-"""Choose the index of a scan when the plan runs, because its condition has the values of subqueries."""
+"""Choose the index for a scan at run time, because its condition depends on the results of subqueries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Hold rows that several statements read, such as those of ``pg_class``."""
+"""Hold catalog rows that several statements read, such as those of ``pg_class``."""
 
 from __future__ import annotations
 

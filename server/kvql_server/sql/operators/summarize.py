@@ -13,7 +13,7 @@ from kvql_server.sql.expressions.library.ordering import order_key
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Batches, Operator, columnar, peeked
 from kvql_server.sql.operators.batches import Batch
-from kvql_server.sql.operators.rows import Seen
+from kvql_server.sql.operators.filter_limit_distinct import Seen
 
 COLUMNS: Final = {
     "column_name": Type.TEXT, "column_type": Type.TEXT, "count": Type.INTEGER, "null_count": Type.INTEGER,

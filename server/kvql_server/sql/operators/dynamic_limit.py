@@ -1,4 +1,4 @@
-"""Apply a LIMIT whose end is known only from the rows: it has WITH TIES, a subquery or an outer value."""
+"""Apply a LIMIT that is known only at run time, because it has WITH TIES, a subquery or an outer value."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Operators that read the rows that a client brings (``kvql.protocol.inputs``), such as those of its files."""
+"""Scan the rows that a client supplies (``kvql.protocol.inputs``), such as those of its files."""
 
 from __future__ import annotations
 

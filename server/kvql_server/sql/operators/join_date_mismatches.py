@@ -1,4 +1,4 @@
-"""Report the partners that a hash table misses because the two sides of a join spell their dates differently."""
+"""Report the matches that a hash join misses because its two sides format their dates differently."""
 
 from __future__ import annotations
 

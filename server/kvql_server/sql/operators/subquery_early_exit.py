@@ -1,4 +1,4 @@
-"""Let a subquery stop for each outer row that has enough rows, as for EXISTS or LIMIT.
+"""Stop a subquery early for each outer row that has enough results, as for EXISTS or LIMIT.
 
 ``Enough`` counts the rows of each outer row, where the subquery has checked all its conditions. The join with the outer
 rows reads these counts through their ``Demand``. It gives each row a few partners, and more only while it lacks rows.
