@@ -29,7 +29,7 @@ from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.trees import CASTS
-from kvql_server.sql.planning.opening import reads_catalog
+from kvql_server.sql.planning.table_opening import reads_catalog
 from kvql_server.transaction import Transaction
 
 _READS: Final = Handled(

@@ -21,8 +21,8 @@ from kvql_server.model.permitted_key_ranges import Keys
 from kvql_server.request.context import SUBQUERIES_MAX, Call
 from kvql_server.request.sequence_aliases import real_name
 from kvql_server.sql import schemas
-from kvql_server.sql.planning import opening
-from kvql_server.sql.planning.opening import queries_of, sources_of
+from kvql_server.sql.planning import table_opening
+from kvql_server.sql.planning.table_opening import queries_of, sources_of
 from kvql_server.statements.admin import roles, sequence_access
 from kvql_server.statements.admin.grants import written
 from kvql_server.statements.write.insert_rows import constant_keys
@@ -273,7 +273,7 @@ def _reads(call: Call, request: pb.Request, command: pb.SelectCommand) -> list[N
     read: list[str] = []
     has_sources = properties_of(request).searches_rows
     for query in (command, *queries_of(request)):
-        named = [source.name for source in sources_of(query) if source.kind in opening.READ]
+        named = [source.name for source in sources_of(query) if source.kind in table_opening.READ]
         named += [name for source in query.sources for name in _named_in_report(source) if name]
         listings = [source.show_prefixes for source in query.sources if source.HasField("show_prefixes")]
         named += [call.namespace(listing.namespace) for listing in listings]

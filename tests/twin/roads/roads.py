@@ -26,7 +26,7 @@ from kvql_server.sql.operators import (
     tables,
 )
 from kvql_server.sql.operators.columnar import evaluation
-from kvql_server.sql.planning import access, dependent, narrowing, paging
+from kvql_server.sql.planning import access, functional_dependencies, paging, predicate_pushdown
 from kvql_server.sql.reading import index_choice, indexed, members
 from kvql_server.sql.vectors import stored
 from kvql_server.statements.prepared import codegen, plan_cache, policy
@@ -53,7 +53,7 @@ NO_FAST_PATH: Changes = {
     templates: {"template_of": _nothing},
     statement_fast_path.Repeated: {"of": _nothing},
     Frames: {"of": _nothing},
-    dependent: {"columns_in": lambda *_: set()},
+    functional_dependencies: {"columns_in": lambda *_: set()},
     copy_columns.Speller: {"of": _nothing},
     copy_formats.Rows: {"take_many": lambda _: []},
 }
@@ -238,7 +238,7 @@ _EARLY: Changes = {
     access: {"CHOSEN_COST": 2},
     sources: {"WALK_GAIN": 0},
     subquery_early_exit: {"FIRST_PARTNERS": 1, "PARTNERS_FEW": 0},
-    dependent: {"columns_in": dependent.columns_in},
+    functional_dependencies: {"columns_in": functional_dependencies.columns_in},
 }
 _STOPPING = Road(
     "pages",
@@ -248,8 +248,8 @@ _STOPPING = Road(
         (subquery_early_exit.Demand, "lacking"),
         (subqueries.Apply, "_should_ask"),
         (deferred_index_scan.Awaited, "_values"),
-        (narrowing, "_values"),
-        (dependent, "_exact_key"),
+        (predicate_pushdown, "_values"),
+        (functional_dependencies, "_exact_key"),
         (index_choice, "for_ends"),
         (index_top_n, "_first"),
         (sources.Scan, "_shorter_walk"),

@@ -356,7 +356,7 @@ define_rows(
     postgres=_with_json_null,
 )
 
-# ``planning.records`` computes these, because the statement defines their columns
+# ``planning.json_to_record`` computes these, because the statement defines their columns
 _TO_RECORD: Final = [Signature([_DOCUMENT], "record")]
 _POPULATE: Final = [Signature([or_null(VALUE), _DOCUMENT], "record")]
 define_rows(

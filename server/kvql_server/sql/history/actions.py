@@ -1,6 +1,7 @@
 """Find the facts of a statement that its request shows: what it can do to rows (``model.commit_statement_format``).
 
-``planning.facts`` adds those that need the meaning of names. As for the text, the request is not checked yet.
+``planning.write_column_usage`` adds those that need the meaning of names. As for the text, the request is not checked
+yet.
 """
 
 from __future__ import annotations

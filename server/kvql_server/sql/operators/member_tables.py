@@ -128,7 +128,7 @@ class MemberTable(Table):
 
 
 class Items:
-    """The items that a scan needs of each list; it may get more. ``planning.list_items`` chooses them."""
+    """The items that a scan needs of each list; it may get more. ``planning.list_scan_pushdown`` chooses them."""
 
     def __init__(self, table: MemberTable) -> None:
         self._table = table

@@ -75,7 +75,7 @@ class Table:
         """Whether the statement writes to the frozen table while it reads it."""
         self._looked_up = 0
         self.sampled: dict[int, float] = {}
-        """The result of ``planning.samples.distinct``."""
+        """The result of ``planning.cardinality_sampling.distinct``."""
         self._figures: dict[frozenset[Sequence[str | int]], float] = {}
 
     def take_figures(self) -> None:

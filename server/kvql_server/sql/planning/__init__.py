@@ -1,19 +1,21 @@
 """Turn a query into a tree of operators.
 
-1. ``opening`` checks the rights on all namespaces of the statement, and opens them. Nothing after it reads the store,
-   so a thread can plan a long statement.
+1. ``table_opening`` checks the rights on all namespaces of the statement, and opens them. Nothing after it reads the
+   store, so a thread can plan a long statement.
 2. ``sources`` and ``clauses`` bind the clauses of a query. ``binding`` turns each expression into a tree, for which
    ``names`` finds the sources of the columns. A subquery is planned when its expression is bound.
-3. ``selects`` lists the phases of a query, from the joins to LIMIT. ``calls`` has those for aggregates and windows.
+3. ``selects`` lists the phases of a query, from the joins to LIMIT. ``aggregates_and_windows`` has those for aggregates
+   and windows.
 4. ``joining`` applies the passes that make a plan fast: it pushes filters down, orders the joins by size, and lets
-   ``access`` choose keys or an index. ``narrowing`` does this for the inner query of a source, ``awaited`` for
-   comparisons with subqueries, and ``extremes`` for ``min`` and ``max``.
-5. ``leading`` and ``stopping`` let a page and a subquery stop early. ``tracing`` follows their columns to the scans,
-   ``numbered`` finds the page in ``row_number``, and ``variants`` plans IN and EXISTS in the other direction.
-6. ``flow`` adds operators one after the other, and turns subqueries into joins.
+   ``access`` choose keys or an index. ``predicate_pushdown`` does this for the inner query of a source,
+   ``scalar_subquery_bounds`` for comparisons with subqueries, and ``extremes`` for ``min`` and ``max``.
+5. ``top_n_optimization`` and ``subquery_limits`` let a page and a subquery stop early. ``column_lineage`` follows their
+   columns to the scans, ``rank_limit_pushdown`` finds the page in ``row_number``, and ``variants`` plans IN and EXISTS
+   in the other direction.
+6. ``plan_builder`` adds operators one after the other, and turns subqueries into joins.
 
-A write takes the same way: ``writes`` binds its clauses, ``targets`` reads the left sides of SET, and ``write_plans``
-lists the phases.
+A write takes the same way: ``writes`` binds its clauses, ``assignment_targets`` reads the left sides of SET, and
+``write_plans`` lists the phases.
 
 A query that needs only its first rows stops early, in one of three ways:
 
@@ -21,7 +23,7 @@ A query that needs only its first rows stops early, in one of three ways:
   has the other direction, it reads the last ties from their other end (``reading.indexed``).
 - For the same on a joined table, on groups, on a UNION, or for a window that never looks ahead, such as ``rank``: the
   whole plan runs on the first entries of an index, and again on more until its first rows are certain.
-  ``planning.tracing`` finds the scans, and their partners follow them (``operators.index_top_n``).
+  ``planning.column_lineage`` finds the scans, and their partners follow them (``operators.index_top_n``).
 - For EXISTS, LIMIT, ``min`` or ``max`` in a subquery: each outer row gets a few partners, and more only while it lacks
   rows (``operators.subquery_early_exit``).
 
@@ -30,8 +32,8 @@ Each way gives up after a limited number of rows, and the query then reads as it
 shorter way.
 
 A join on a range, such as ``at >= day AND at < day + interval '1 day'``, reads only these ranges of an index while they
-are short (``planning.spans``).
+are short (``planning.range_joins``).
 
-GROUP BY and DISTINCT do not compare the columns that follow the primary key of their table (``planning.dependent``), so
-these can be read after LIMIT.
+GROUP BY and DISTINCT do not compare the columns that follow the primary key of their table
+(``planning.functional_dependencies``), so these can be read after LIMIT.
 """

@@ -34,7 +34,7 @@ from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.operators.subqueries import Subquery
 from kvql_server.sql.planning import implied
-from kvql_server.sql.planning.flow import Flow, share
+from kvql_server.sql.planning.plan_builder import Flow, share
 from kvql_server.sql.reading import index_choice, pushdown
 from kvql_server.sql.reading.index_choice import FOUND_MAX, TERMS_MAX, Lookup, Ordering
 
@@ -138,9 +138,9 @@ def read(scan: Scan, conditions: Sequence[Node]) -> Flow:
         scan.chosen, scan.size = subquery, min(scan.size, subquery.last.size)
     flow.filter(conditions)  # this reports errors with their positions, so it comes before the choice of an index
     if table.of_members:
-        from kvql_server.sql.planning import list_items
+        from kvql_server.sql.planning import list_scan_pushdown
 
-        list_items.by_positions(scan, plain, compared_with)
+        list_scan_pushdown.by_positions(scan, plain, compared_with)
     bindings = next((one.condition.parts for one in flow.last.stream()[1:2] if isinstance(one, Filter)), {})
     if table.record.indexes:
         scan.bindings = bindings
@@ -174,9 +174,9 @@ def choose_by_subqueries(scan: Scan, conditions: Sequence[Node]) -> None:
             if is_few and (index := index_for(scan, column)) is not None:
                 scan.chosen, scan.chosen_by = values, index
     if is_worth and scan.chosen is None and scan.path.keys is None and table.record.fields:
-        from kvql_server.sql.planning import awaited
+        from kvql_server.sql.planning import scalar_subquery_bounds
 
-        scan.awaited = awaited.of_conditions(scan, conditions) or scan.awaited
+        scan.awaited = scalar_subquery_bounds.of_conditions(scan, conditions) or scan.awaited
 
 
 def may_seek(scan: Scan) -> bool:

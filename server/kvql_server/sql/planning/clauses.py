@@ -34,9 +34,9 @@ from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.planning.binding import Aliases, refuse
 from kvql_server.sql.planning.joining import Group, Joiner
 from kvql_server.sql.planning.names import Named, Names, Nest, Pairs
-from kvql_server.sql.planning.opening import STATEMENT, Query
 from kvql_server.sql.planning.paging import Page
 from kvql_server.sql.planning.sources import From
+from kvql_server.sql.planning.table_opening import STATEMENT, Query
 
 if TYPE_CHECKING:
     from kvql_server.sql.planning.queries import Planner

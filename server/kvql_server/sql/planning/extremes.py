@@ -17,7 +17,7 @@ from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.filter_limit_distinct import Append, Compute, Filter, Limit, Pass, Side
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Scan
-from kvql_server.sql.planning import access, narrowing
+from kvql_server.sql.planning import access, predicate_pushdown
 from kvql_server.sql.reading.index_choice import Ordering
 from kvql_server.sql.reading.indexed import SPARE_MAX
 
@@ -43,7 +43,7 @@ def ends(source: Operator, calls: Sequence[Call]) -> Append | None:
 
 def _ends_of_subquery(source: Operator, calls: Sequence[Call]) -> Append | None:
     """Do the same for the rows of a subquery or a view that only lists columns of one table."""
-    start = narrowing.start_of(source)
+    start = predicate_pushdown.start_of(source)
     if start is None or start.scan.where.rules != source.context.builder.rules:
         return None  # the conditions of a view can have another dialect
     while isinstance(source, Compute | Pass):

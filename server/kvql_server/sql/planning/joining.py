@@ -33,9 +33,9 @@ from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.filter_limit_distinct import Compute
 from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Probe, Test
 from kvql_server.sql.operators.sources import Given, Listed, OneRow, Scan
-from kvql_server.sql.planning import access, implied, narrowing
-from kvql_server.sql.planning.flow import Flow, share
+from kvql_server.sql.planning import access, implied, predicate_pushdown
 from kvql_server.sql.planning.names import Nest
+from kvql_server.sql.planning.plan_builder import Flow, share
 
 _COST_FREE: Final = 200
 """Joins that are expected to handle fewer rows begin with the first source, so that their rows have its order."""
@@ -73,13 +73,13 @@ class Unit:
     """The estimated number of rows that pass ``filters``."""
     is_stable: bool = False
     """Whether ``source`` is a query without functions such as ``random``."""
-    start: narrowing.Start | None = None
+    start: predicate_pushdown.Start | None = None
     """The scan that a join may narrow, in a namespace or in a query that can run once for each batch."""
 
     def estimate(self) -> None:
         """Set ``read``, ``rows`` and ``start``, once the filters are known."""
         self.read, self.rows = self.size, self.size * share(self.filters)
-        start = None if self.source is None else narrowing.start_of(self.source)
+        start = None if self.source is None else predicate_pushdown.start_of(self.source)
         if isinstance(self.source, Scan):
             self.start, (self.read, self.rows) = start, access.counted(self.source, self.filters)
         elif self.listed is not None and self.listed.chosen:
@@ -91,7 +91,7 @@ class Unit:
             if self.is_stable and not any(one.is_repeated for one in start.shared):
                 self.start = start
         if self.filters and self.source is not None and not isinstance(self.source, Scan) and self.read == self.size:
-            part = narrowing.part_read(self.source, self.filters)
+            part = predicate_pushdown.part_read(self.source, self.filters)
             self.read, self.rows = self.read * part, min(self.rows, self.size * part)
         self.rows = max(1, self.rows)
         if self.filters and self.size == 1:  # even the only row may fail
@@ -180,7 +180,7 @@ class Joiner:
         (first, before), *others = _ordered(units, waiting).items()
         flow, slots = self._read(first), first.slots
         if isinstance(first.source, Scan):
-            narrowing.by_exists(first.source, [one for one in late if one.slots <= slots])
+            predicate_pushdown.by_exists(first.source, [one for one in late if one.slots <= slots])
         for at, (unit, rows) in enumerate(others):
             is_narrowest = all(before <= later for _, later in others[at:])
             flow.filter([*_taken(waiting, slots), *_taken(late if is_narrowest else [], slots)])
@@ -239,27 +239,27 @@ class Joiner:
                 own = waiting if unit.on is None else unit.on
                 unit.filters = _taken(own, unit.slots, lambda one: bool(one.slots) or len(units) == 1)
                 if unit.listed is not None:
-                    narrowing.choose_listed(unit.listed, unit.filters)
+                    predicate_pushdown.choose_listed(unit.listed, unit.filters)
         return waiting
 
     def _read(self, unit: Unit) -> Flow:
         if isinstance(unit.source, Scan):
             flow = access.read(unit.source, unit.filters)
-            narrowing.by_exists(unit.source, unit.filters)
+            predicate_pushdown.by_exists(unit.source, unit.filters)
             return flow
         if unit.source is not None:
             flow = Flow(unit.source)
-            unit.filters = narrowing.before_effects(unit.source, unit.filters)
+            unit.filters = predicate_pushdown.before_effects(unit.source, unit.filters)
         elif len(unit.sides) == 1:
             return self._side(Group(unit.sides[0].units, [*unit.sides[0].conditions, *unit.filters]))
         else:
             flow = self._full(unit)
         flow.filter(unit.filters)
         if unit.source is not None and unit.listed is None:
-            from kvql_server.sql.planning import numbered
+            from kvql_server.sql.planning import rank_limit_pushdown
 
-            narrowing.narrow(unit.source, unit.filters)
-            numbered.by_conditions(unit.source, unit.filters)
+            predicate_pushdown.narrow(unit.source, unit.filters)
+            rank_limit_pushdown.by_conditions(unit.source, unit.filters)
         return flow
 
     def _side(self, group: Group, more: Sequence[Node] = ()) -> Flow:
@@ -298,21 +298,21 @@ class Joiner:
             join.detail = f"by the key of namespace {scan.table.shown}: {self._context.text([link.condition])}"
             rest = [*[one for one in conditions if one is not link.condition], *unit.filters]
         else:
-            from kvql_server.sql.planning import spans
+            from kvql_server.sql.planning import range_joins
 
             right, either = self._read(unit), {} if links else _either(conditions, unit)
             probes = [*map(Probe, either.values(), flow.slots([link.known for link in either]))]
-            span = spans.of_join(scan, conditions) if isinstance(scan, Scan) and not (links or either) else None
+            span = range_joins.of_join(scan, conditions) if isinstance(scan, Scan) and not (links or either) else None
             join, rest = self._hashed(flow, right, unit.slots, conditions, is_outer=unit.on is not None)
             if span is not None and isinstance(scan, Scan):
                 join.look_within(scan, span)
             if unit.listed is not None:
-                narrowing.join_listed(join, unit.listed)
+                predicate_pushdown.join_listed(join, unit.listed)
             if len(unit.sides) == 1:
-                narrowing.join_nested(join)
+                predicate_pushdown.join_nested(join)
             is_guarded = unit.on is not None and (guards or _protects_keys(conditions, unit.slots))
             if not is_guarded or all(link.known.reference for link in links):  # it would compute unguarded keys
-                narrowing.join_unions(join, is_outer=unit.on is not None)
+                predicate_pushdown.join_unions(join, is_outer=unit.on is not None)
             if (start := unit.start) is not None and start.scan.path.keys is None and start.scan.chosen is None:
                 found = [(unit.index_for(link.own), one) for link, one in zip(links, join.on, strict=True)]
                 stored = right.slots([link.own for link in links])  # an index has the values before any cast

@@ -15,8 +15,8 @@ from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import Node, Reference, walk
 from kvql_server.sql.operators.filter_limit_distinct import Watcher
-from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.names import Pairs
+from kvql_server.sql.planning.plan_builder import Flow
 
 if TYPE_CHECKING:
     from kvql_server.request.context import Call

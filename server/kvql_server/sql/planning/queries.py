@@ -28,11 +28,11 @@ from kvql_server.sql.operators.subqueries import Subquery
 from kvql_server.sql.planning import selects
 from kvql_server.sql.planning.binding import Binder, Planned
 from kvql_server.sql.planning.clauses import ClauseBinder, Clauses
-from kvql_server.sql.planning.flow import Flow
-from kvql_server.sql.planning.literals import casts_in_sides, casts_to_subtract
 from kvql_server.sql.planning.names import Names, Nest, Pairs
-from kvql_server.sql.planning.opening import STATEMENT, Query
+from kvql_server.sql.planning.plan_builder import Flow
 from kvql_server.sql.planning.sources import SET_OPERATIONS, Plan, renamed
+from kvql_server.sql.planning.table_opening import STATEMENT, Query
+from kvql_server.sql.planning.values_column_types import casts_in_sides, casts_to_subtract
 from kvql_server.sql.planning.variants import Variants
 from kvql_server.transaction import Transaction
 
@@ -59,7 +59,7 @@ class _Definition:
 
 
 class Planner:
-    """Plans one statement. ``queries`` come from ``opening.opened``."""
+    """Plans one statement. ``queries`` come from ``table_opening.opened``."""
 
     def __init__(self, transaction: Transaction, call: Call, queries: dict[int, Query], *, asks_engine: bool) -> None:
         has_one_row = len(queries) == 1 and not queries[STATEMENT].sources and not call.request.HasField("insert")

@@ -81,7 +81,7 @@ def mark_returned(planner: Planner, *, is_write: bool) -> None:
     """Tell the tables of a plan which of their fields reach the client. They then report their reads to the digest.
 
     A write reports its target if it has RETURNING, and the tables of which it uses only some rows. Its statement
-    lines describe all other reads (``planning.facts``).
+    lines describe all other reads (``planning.write_column_usage``).
     """
     write = planner.write
     names = names_in([*planner.binder.roots, *planner.binder.compared, *planner.passed_on])

@@ -13,8 +13,8 @@ from kvql_server.sql.expressions.code_fragments import malformed
 from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.locking import Target, locking, skipping, warn
 from kvql_server.sql.planning.clauses import Clauses
-from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.names import Member, Pairs
+from kvql_server.sql.planning.plan_builder import Flow
 from kvql_server.sql.planning.sources import SET_OPERATIONS
 
 

@@ -18,10 +18,10 @@ from kvql_server.sql.operators.joins import HashJoin, Join
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import OneRow, Scan
 from kvql_server.sql.operators.subqueries import Apply
-from kvql_server.sql.planning import access, calls, dependent, narrowing, paging
+from kvql_server.sql.planning import access, aggregates_and_windows, functional_dependencies, paging, predicate_pushdown
 from kvql_server.sql.planning.clauses import Clauses, Order
-from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.joining import Joiner
+from kvql_server.sql.planning.plan_builder import Flow
 from kvql_server.sql.planning.sources import Plan
 from kvql_server.sql.reading.index_choice import FOUND_MAX, Ordering, expected
 from kvql_server.sql.reading.indexed import SPARE_MAX
@@ -59,7 +59,7 @@ def plan(clauses: Clauses, *, is_ordered: bool, is_stable: bool) -> Plan:
     ties = _group(flow, clauses, is_ordered=is_ordered) if clauses.is_grouped else []
     if each and is_stable:
         _stop_at_extreme(flow, each[0])
-    calls.add_windows(flow, [*clauses.computed, *clauses.qualify], each)
+    aggregates_and_windows.add_windows(flow, [*clauses.computed, *clauses.qualify], each)
     flow.filter(clauses.qualify, "qualify")
     late = _late(flow, clauses)
     projected = _project(flow, clauses, late)
@@ -94,7 +94,7 @@ def plan(clauses: Clauses, *, is_ordered: bool, is_stable: bool) -> Plan:
     if clauses.is_statement and not flow.context.describes:
         columns = [_by_name(flow, slot) for slot in columns]
         if flow.context.call.statement.exact_values:
-            from kvql_server.sql.planning.exact_values import as_stored
+            from kvql_server.sql.planning.lossless_export import as_stored
 
             both = zip(columns, clauses.values, strict=True)
             columns = [as_stored(flow, slot, node, has_pairs=not clauses.is_grouped) for slot, node in both]
@@ -107,11 +107,11 @@ def plan(clauses: Clauses, *, is_ordered: bool, is_stable: bool) -> Plan:
 def _group(flow: Flow, clauses: Clauses, *, is_ordered: bool) -> list[SortKey]:
     """Add GROUP BY and HAVING. Return the keys that decide between groups which are equal in ORDER BY."""
     later = [*clauses.computed, *clauses.having, *clauses.qualify]
-    calls.group(flow, clauses.keys, later, clauses.names, clauses.sets)
+    aggregates_and_windows.group(flow, clauses.keys, later, clauses.names, clauses.sets)
     ties = _order_groups(flow, clauses) if is_ordered else []
     terms = [term for one in clauses.having for term in terms_of(one)]
     flow.filter(terms, "having")
-    narrowing.narrow(flow.last, terms)
+    predicate_pushdown.narrow(flow.last, terms)
     return ties
 
 
@@ -163,7 +163,7 @@ def _after_distinct(clauses: Clauses) -> list[Node]:
     because a condition outside can only narrow a scan by the columns that DISTINCT compares."""
     if not clauses.is_statement or clauses.is_grouped or any(node.contains for node in clauses.computed):
         return []
-    needless = dependent.columns_in(clauses.values, clauses.names)
+    needless = functional_dependencies.columns_in(clauses.values, clauses.names)
     needless -= {order.node.identity for order in clauses.orders}
     return [node for node in clauses.values if node.identity in needless]
 
@@ -213,9 +213,9 @@ def _sort(flow: Flow, clauses: Clauses, slots: Sequence[Slot], ties: Sequence[So
         nodes = [one.node for one, some in zip(orders, each, strict=True) for _ in some]
         _use_index(scan, sort, nodes)
         if scan.table.of_members:
-            from kvql_server.sql.planning import list_items
+            from kvql_server.sql.planning import list_scan_pushdown
 
-            list_items.by_order(scan, sort, nodes)
+            list_scan_pushdown.by_order(scan, sort, nodes)
     _describe_sort(sort, orders, count)
 
 
@@ -256,7 +256,7 @@ def _use_index(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> None:
     """Let the scan before a sort read only the first pairs of an index, if one has the order of the first keys."""
     after = sort.inputs[0].stream()[1:]
     between = [one for one in after if not (isinstance(one, Filter | Compute | Pass) or one.only_filters)]
-    if sort.count and scan.order == "key" and (start := narrowing.start_of(sort.inputs[0])) is not None:
+    if sort.count and scan.order == "key" and (start := predicate_pushdown.start_of(sort.inputs[0])) is not None:
         nodes = [start.inner(node) for node in nodes]
     ordering = _ordering(scan, sort, nodes)
     lookup = None
@@ -331,19 +331,19 @@ def _stop_early(flow: Flow, clauses: Clauses, each: Sequence[Slot]) -> bool:
     takes_any = clauses.names.nest.has_unread_list
     if not (count or takes_any):
         return False
-    from kvql_server.sql.planning import leading, numbered, stopping
+    from kvql_server.sql.planning import rank_limit_pushdown, subquery_limits, top_n_optimization
 
     is_numbered = False
     if not each:
         if count and not (flow.context.is_prepared or flow.context.describes):
-            is_numbered = numbered.by_limit(last, count)
-            flow.last = leading.first_rows(last, count)
+            is_numbered = rank_limit_pushdown.by_limit(last, count)
+            flow.last = top_n_optimization.first_rows(last, count)
     elif takes_any:
-        flow.last = stopping.first_rows(last, each[0], None, command.offset + 1)
+        flow.last = subquery_limits.first_rows(last, each[0], None, command.offset + 1)
     elif count and isinstance(last, Sort):
-        last.inputs = [stopping.first_rows(last.inputs[0], each[0], last.keys, count)]
+        last.inputs = [subquery_limits.first_rows(last.inputs[0], each[0], last.keys, count)]
     elif count:
-        flow.last = stopping.first_rows(last, each[0], [], count)
+        flow.last = subquery_limits.first_rows(last, each[0], [], count)
     return is_numbered
 
 
@@ -354,10 +354,10 @@ def _stop_at_extreme(flow: Flow, number: Slot) -> None:
         return
     [call] = group.calls
     if call.name in ("min", "max") and call.condition is None and not call.order:
-        from kvql_server.sql.planning import stopping
+        from kvql_server.sql.planning import subquery_limits
 
         keys = [SortKey(call.arguments[0], call.name == "max", False)]
-        group.inputs = [stopping.first_rows(group.inputs[0], number, keys, 1)]
+        group.inputs = [subquery_limits.first_rows(group.inputs[0], number, keys, 1)]
 
 
 def _limit(flow: Flow, clauses: Clauses, orders: Sequence[Slot], each: Sequence[Slot], *, is_limited: bool) -> None:

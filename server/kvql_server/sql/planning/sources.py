@@ -37,11 +37,11 @@ from kvql_server.sql.operators.subqueries import LATERAL, Lateral, Subquery
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning import joining
 from kvql_server.sql.planning.binding import refuse
-from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.joining import Group, Unit
-from kvql_server.sql.planning.literals import casts_in_rows
 from kvql_server.sql.planning.names import Member, Named, Names, Nest, Pairs, Rows, Shared
-from kvql_server.sql.planning.opening import READ, Computed, Query, View, too_many
+from kvql_server.sql.planning.plan_builder import Flow
+from kvql_server.sql.planning.table_opening import READ, Computed, Query, View, too_many
+from kvql_server.sql.planning.values_column_types import casts_in_rows
 
 if TYPE_CHECKING:
     from kvql_server.request.reports import ReportSource
@@ -312,7 +312,7 @@ class From:
         is_marked = self._is_nullable and context.dialect.nulls_missing_rows
         is_numbered = source.option or is_marked
         if source.definitions or (isinstance(function, RowFunction) and function.has_open_columns):
-            from kvql_server.sql.planning.records import records
+            from kvql_server.sql.planning.json_to_record import records
 
             unit, slots = self._expanding(
                 lambda flow: [records(flow, call, source)], [call], has_ordinality=is_numbered

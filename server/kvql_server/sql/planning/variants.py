@@ -18,11 +18,11 @@ from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.filter_limit_distinct import Append, Limit, Side
 from kvql_server.sql.operators.sources import Given, Scan
 from kvql_server.sql.operators.subqueries import Question, Subquery
-from kvql_server.sql.planning import access, narrowing
+from kvql_server.sql.planning import access, predicate_pushdown
 from kvql_server.sql.planning.clauses import Clauses
-from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.joining import Group, Joiner, Unit
 from kvql_server.sql.planning.names import Nest
+from kvql_server.sql.planning.plan_builder import Flow
 
 _TABLES_MAX: Final = 6
 _ASKED_FREE: Final = 64
@@ -93,9 +93,9 @@ class Variants:
         for test in tests:
             side = self._flow([*self._conditions, test], nest)
             slots = side.slots([column])
-            from kvql_server.sql.planning import stopping
+            from kvql_server.sql.planning import subquery_limits
 
-            first = Limit(stopping.first_rows(side.last, number, None, 1), pb.SelectCommand(limit=1), number)
+            first = Limit(subquery_limits.first_rows(side.last, number, None, 1), pb.SelectCommand(limit=1), number)
             sides.append((first, [*slots, number]))
         last = Append(context, sides)
         last.name, last.added[-1] = "", number
@@ -125,7 +125,7 @@ class Variants:
                 if not (index and field and own.field and compare_as_stored(field.type, own.field.type)):
                     continue
                 flow = self._flow(free, Nest(self._context, None))
-                if narrowing.reads_few(flow.last) and flow.last.size * access.CHOSEN_COST <= scan.table.size:
+                if predicate_pushdown.reads_few(flow.last) and flow.last.size * access.CHOSEN_COST <= scan.table.size:
                     values = flow.slots([own])
                     scan.chosen = Subquery(flow.last, values, pb.OP_ROWS, exists.at, Given(self._context, []), None)
                     scan.chosen_by = index

@@ -29,10 +29,10 @@ from kvql_server.sql.operators.filter_limit_distinct import Distinct
 from kvql_server.sql.operators.projection import Feed
 from kvql_server.sql.operators.sources import Given, OneRow, Scan
 from kvql_server.sql.operators.tables import Table
-from kvql_server.sql.planning import calls, joining
-from kvql_server.sql.planning.flow import Flow
+from kvql_server.sql.planning import aggregates_and_windows, joining
 from kvql_server.sql.planning.joining import Group, Joiner
 from kvql_server.sql.planning.names import Names, Pairs
+from kvql_server.sql.planning.plan_builder import Flow
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import Plan
 from kvql_server.sql.planning.writes import Assignment, Returned, When, WriteBinder, inserts
@@ -285,9 +285,9 @@ def _action(context: Context, names: Names, target: Pairs, clause: When) -> tupl
     # unlike PostgreSQL, KVQL allows aggregates, windows and sets here
     is_grouped = not is_matched and any(node.contains & AGGREGATE for node in computed)
     if is_grouped:
-        calls.group(flow, None, computed, names, ())
+        aggregates_and_windows.group(flow, None, computed, names, ())
     if is_grouped or any(node.contains & (WINDOW | ROWS) for node in computed):
-        calls.add_windows(flow, computed, [])
+        aggregates_and_windows.add_windows(flow, computed, [])
         flow.expand(computed)
         lower = flow.lowered
     values = [node and lower(node) for node in clause.values]

@@ -29,7 +29,7 @@ from kvql_server.sql.expressions.constants import Constants, Known
 from kvql_server.sql.expressions.memory_metering import operand_bytes_max
 from kvql_server.sql.operators.shared_catalog_rows import Listing
 from kvql_server.sql.operators.tables import Table
-from kvql_server.sql.planning import opening
+from kvql_server.sql.planning import table_opening
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.statements.prepared.codegen import LENGTH_MAX, allows_all, constant_steps, is_same, need
 from kvql_server.statements.prepared.plan_cache import pairs_max
@@ -218,7 +218,7 @@ class CachedPlan:
                 self._note_table(transaction, table, sources)
             for at, other in query.others.items():
                 name = self._call.namespace(query.sources[at].name)
-                if isinstance(other, opening.View):
+                if isinstance(other, table_opening.View):
                     sources[name] = _Source(name, other.record)
                 elif isinstance(other.rows, Listing):
                     sources[name] = _Source(name, None, len(other.rows.rows))
@@ -285,16 +285,16 @@ class CachedPlan:
         call = self._call
         listings: dict[Hashable, object] = {}
         if self._reads_catalog:
-            await opening.load_catalog(transaction, call)
+            await table_opening.load_catalog(transaction, call)
         for name, record, size, access, tables in self._sources:
-            found = await opening.find(transaction, call, name)
-            if isinstance(found, opening.Computed):
+            found = await table_opening.find(transaction, call, name)
+            if isinstance(found, table_opening.Computed):
                 listings[name] = listing = cast("Listing", found.rows)
                 need(record is None and _is_near(size, len(listing.rows)))
                 continue
             need(found is not None and (found is record or found == record))
             if tables:
-                now, _ = opening.size_of(transaction, call, name)
+                now, _ = table_opening.size_of(transaction, call, name)
                 need(_is_near(size, now) and _access(transaction, name) == access)
                 for table in tables:
                     table.size = now

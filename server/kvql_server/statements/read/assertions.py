@@ -21,10 +21,10 @@ from kvql_server.sql.expressions.subquery_results import single
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, Slot, walk
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.sources import OneRow
-from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.names import Names
-from kvql_server.sql.planning.opening import load_if_needed, queries_of
+from kvql_server.sql.planning.plan_builder import Flow
 from kvql_server.sql.planning.queries import Planner
+from kvql_server.sql.planning.table_opening import load_if_needed, queries_of
 from kvql_server.statements.read.planned import planned
 from kvql_server.transaction import Transaction
 

@@ -30,9 +30,9 @@ from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import Node, Nodes
 from kvql_server.sql.planning import write_plans
 from kvql_server.sql.planning.names import Nest, Pairs
-from kvql_server.sql.planning.opening import STATEMENT
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import Plan
+from kvql_server.sql.planning.table_opening import STATEMENT
 from kvql_server.sql.planning.writes import WriteBinder, expressions_in, first_step, from_clause
 from kvql_server.sql.resolving import Resolver, with_public
 from kvql_server.sql.type_inference import Column, Description

@@ -26,9 +26,9 @@ from kvql_server.sql.operators.filter_limit_distinct import Limit, Pass
 from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning.names import NeedsRows
-from kvql_server.sql.planning.opening import STATEMENT, Query, View, opened
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import Plan
+from kvql_server.sql.planning.table_opening import STATEMENT, Query, View, opened
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -146,9 +146,11 @@ async def of_opened(
         if planner.context.builder.starred:
             await _count_wildcards(transaction, call, planner)
         if sql_context(call).records_reads and not planner.context.describes:
-            from kvql_server.sql.planning import facts
+            from kvql_server.sql.planning import write_column_usage
 
-            transaction.writes.record(await time_slices.aside(call.work, weight, partial(facts.lines_of, planner)))
+            transaction.writes.record(
+                await time_slices.aside(call.work, weight, partial(write_column_usage.lines_of, planner))
+            )
         # a plan that is kept may later run in a transaction with a digest
         if (
             transaction.digest is not None or sql_context(call).constants is not None

@@ -18,7 +18,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.reports import PREFIX_COLUMNS, ReportSource
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import steps_of, total_steps
-from kvql_server.sql.planning.opening import Query, queries_of
+from kvql_server.sql.planning.table_opening import Query, queries_of
 from kvql_server.statements.read import history_columns
 from kvql_server.transaction import Transaction
 

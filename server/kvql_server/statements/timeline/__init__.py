@@ -12,8 +12,8 @@ makes from the session's id and from what its client claims.
 Each step of the history can also have *facts*: the row's earlier key, and how each part was written
 (``model.write_metadata``, ADR 69). ``sql.history.effects`` finds them in the assignments, and ``row_facts`` reads them
 for undo and PURGE. The statements have facts too, among them the paths that they have read: ``sql.history.actions``
-finds some in the request, and ``sql.planning.facts`` the others in the plan. ``recorded`` parses only the texts of
-older releases. ``row_similarity`` compares a deleted row with an inserted one.
+finds some in the request, and ``sql.planning.write_column_usage`` the others in the plan. ``recorded`` parses only the
+texts of older releases. ``row_similarity`` compares a deleted row with an inserted one.
 
 There is no second log of commits. ``statements.timeline`` merges the histories of the namespaces that the user may read
 with that of the definitions. So a commit ends with these histories, and a history is read only when the list reaches

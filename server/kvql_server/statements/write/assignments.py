@@ -37,8 +37,8 @@ from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.history.effects import Effects
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.projection import Projection
-from kvql_server.sql.planning.facts import path_in, write_of
-from kvql_server.sql.planning.targets import EXPIRES_AT, TTL, Path, Target, from_one, not_removable, position
+from kvql_server.sql.planning.assignment_targets import EXPIRES_AT, TTL, Path, Target, from_one, not_removable, position
+from kvql_server.sql.planning.write_column_usage import path_in, write_of
 from kvql_server.sql.planning.write_plans import SetPlan
 from kvql_server.sql.planning.writes import Assignment
 from kvql_server.statements.constraints import defaults

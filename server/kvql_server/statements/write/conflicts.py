@@ -14,7 +14,7 @@ from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.access_path import EMPTY
 from kvql_server.sql.history import recorded_reads
 from kvql_server.sql.history.actions import proposes_several
-from kvql_server.sql.planning.facts import path_in
+from kvql_server.sql.planning.write_column_usage import path_in
 from kvql_server.sql.planning.write_plans import ConflictPlan
 from kvql_server.statements.keys import exists
 from kvql_server.statements.write.admission import Admission

@@ -29,7 +29,7 @@ from kvql_server.sql.expressions.library.json_concatenation_guard import Glued, 
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.wildcards import added_size, note_skipped
-from kvql_server.sql.planning.targets import Path, Target, from_one, position
+from kvql_server.sql.planning.assignment_targets import Path, Target, from_one, position
 from kvql_server.statements.write.new_fields import NewFields
 
 Place: TypeAlias = tuple[Any, Path]

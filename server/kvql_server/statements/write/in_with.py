@@ -26,7 +26,7 @@ from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.planning import lost_expiry
-from kvql_server.sql.planning.opening import STAR, queries_of
+from kvql_server.sql.planning.table_opening import STAR, queries_of
 from kvql_server.statements.read.described import columns_of
 from kvql_server.transaction import Transaction
 

@@ -42,7 +42,7 @@ from kvql_server.sql.expressions.scope import nearest_column, retired, retired_n
 from kvql_server.sql.expressions.trees import QUERIES, Slot
 from kvql_server.sql.operators.batches import ONE_ROW
 from kvql_server.sql.operators.projection import Feed, Projection
-from kvql_server.sql.planning.targets import EXPIRES_AT, TTL
+from kvql_server.sql.planning.assignment_targets import EXPIRES_AT, TTL
 from kvql_server.sql.planning.write_plans import ValuesPlan
 from kvql_server.sql.planning.writes import NO_COLUMNS
 from kvql_server.sql.reading.explain import Stage

@@ -18,7 +18,7 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.engines.json_field_columns import SPLIT_MEMBERS_MAX, label_of, split_at
 from kvql_server.sql.expressions.fields import plain
 from kvql_server.sql.expressions.library.json_concatenation_guard import Glued
-from kvql_server.sql.planning.targets import Path, Target
+from kvql_server.sql.planning.assignment_targets import Path, Target
 from kvql_server.statements.constraints.defaults import DEFAULT
 
 if TYPE_CHECKING:

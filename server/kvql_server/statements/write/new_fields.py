@@ -22,7 +22,7 @@ from kvql_server.sql.expressions.fields import (
     through_arrays,
     with_dotted_name,
 )
-from kvql_server.sql.planning.targets import Path, Target
+from kvql_server.sql.planning.assignment_targets import Path, Target
 
 _NAMES_MAX: Final = 1_000
 """The number of names that are compared with the new ones. This takes a millisecond."""

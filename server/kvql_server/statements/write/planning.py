@@ -14,9 +14,9 @@ from kvql_server.sql.costing import starts, total_steps, uses
 from kvql_server.sql.expressions.trees import QUERIES
 from kvql_server.sql.operators.projection import Feed
 from kvql_server.sql.operators.tables import Table
-from kvql_server.sql.planning import opening, write_plans, writes
-from kvql_server.sql.planning.opening import STATEMENT, Query
+from kvql_server.sql.planning import table_opening, write_plans, writes
 from kvql_server.sql.planning.queries import Planner
+from kvql_server.sql.planning.table_opening import STATEMENT, Query
 from kvql_server.sql.planning.write_plans import InsertPlan
 from kvql_server.statements.read import planned
 from kvql_server.transaction import Transaction
@@ -39,12 +39,12 @@ async def plan_write(
     query = pb.SelectCommand(sources=sources)
     expressions += writes.targets_in(command)
     if sources or any(uses(one, QUERIES) for one in expressions):
-        queries = await opening.opened(transaction, call, query, base, end, closing)
+        queries = await table_opening.opened(transaction, call, query, base, end, closing)
         weight = planned.weight_of(call, queries, end)
     else:  # the constant rows of an INSERT make the request long, but not its planning
         queries = {STATEMENT: Query(query, (), base, {}, tells_expiry=call.request.tell_expiry)}
         weight = end
-    await opening.load_if_needed(transaction, call, expressions)
+    await table_opening.load_if_needed(transaction, call, expressions)
     planner, made = await planned.of_opened(transaction, call, queries, weight, closing, plan)
     planner.context.prepare()
     return planner, made
@@ -57,7 +57,7 @@ async def plan_insert(
     command = call.request.insert
     cells: dict[int, pb.Expression] = {}
     if values := command.values.expressions:
-        await opening.load_if_needed(transaction, call, values)
+        await table_opening.load_if_needed(transaction, call, values)
         if call.statement.queries:
             cells = {base: one for base, one in zip(starts(values, 0), values, strict=False) if uses(one, QUERIES)}
     if not (cells or command.on_conflict.assignments or command.returning):

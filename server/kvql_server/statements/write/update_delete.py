@@ -20,7 +20,7 @@ from kvql_server.sql import expressions
 from kvql_server.sql.costing import total_steps
 from kvql_server.sql.expressions import collection_misuse_notices
 from kvql_server.sql.operators.batches import Batch
-from kvql_server.sql.planning import targets, write_plans
+from kvql_server.sql.planning import assignment_targets, write_plans
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.write_plans import ChangePlan
 from kvql_server.sql.planning.writes import from_clause
@@ -97,7 +97,7 @@ class Change:
         name, detail = "delete", f"from namespace {self.namespace}"
         if isinstance(command, pb.UpdateRowsCommand):
             name = "update"
-            detail = ", ".join(map(targets.shown, command.assignments))
+            detail = ", ".join(map(assignment_targets.shown, command.assignments))
         return [*self.plan.last.stages(), Stage(name, detail + batches.shown(command), target=self.namespace)]
 
     async def found(self, given: Page | None = None) -> AsyncIterator[Batch]:

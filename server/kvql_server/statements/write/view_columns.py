@@ -35,9 +35,9 @@ from kvql_server.sql.expressions.portable import has_one_meaning
 from kvql_server.sql.expressions.trees import QUERIES, STARS, Node, Reference, terms_of
 from kvql_server.sql.planning.binding import Bound
 from kvql_server.sql.planning.names import Member, Names, unknown
-from kvql_server.sql.planning.opening import STATEMENT, sources_of
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import From
+from kvql_server.sql.planning.table_opening import STATEMENT, sources_of
 from kvql_server.sql.planning.writes import STATES, from_clause
 from kvql_server.sql.resolving import Resolver, with_public
 from kvql_server.statements.read.described import columns_of

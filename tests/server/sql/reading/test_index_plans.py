@@ -205,7 +205,7 @@ class Stores:
             with self._patch.context() as patch:
                 patch.setattr(policy, "AFTER", 10**9 if at else 2)
                 if at == 2:
-                    patch.setattr("kvql_server.sql.planning.narrowing.start_of", lambda *_: None)
+                    patch.setattr("kvql_server.sql.planning.predicate_pushdown.start_of", lambda *_: None)
                     patch.setattr("kvql_server.sql.planning.access.choose_branches", lambda *_: None)
                     patch.setattr("kvql_server.sql.planning.access.choose_unchecked", lambda *_: None)
                     patch.setattr("kvql_server.sql.planning.extremes.ends", lambda *_: None)

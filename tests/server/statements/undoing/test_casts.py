@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 from kvql_server.sql.history import effects, recorded
-from kvql_server.sql.planning import facts
+from kvql_server.sql.planning import write_column_usage
 
 import kvql
 from tests.server.statements.undoing.twins import Store
@@ -121,7 +121,9 @@ def test_casts_that_an_older_release_ignored_are_found(monkeypatch, right, wrong
     # write the facts as 0.8.0 did
     monkeypatch.setattr(effects, "lossy_casts", lambda roots, bindings: {})
     monkeypatch.setattr(
-        facts, "commit_statement_format", SimpleNamespace(**vars(facts.commit_statement_format) | {"CHECKS_CASTS": ""})
+        write_column_usage,
+        "commit_statement_format",
+        SimpleNamespace(**vars(write_column_usage.commit_statement_format) | {"CHECKS_CASTS": ""}),
     )
     assert merged(DOCUMENT.replace("#", right), f"UPDATE t SET n = {wrong}", f"UPDATE t SET {later}") == expected
 

@@ -23,7 +23,7 @@ from kvql_server.sql.expressions.trees import Node, Slot
 
 
 class Target(Protocol):
-    """The left side of an assignment, as ``planning.targets`` describes it."""
+    """The left side of an assignment, as ``planning.assignment_targets`` describes it."""
 
     column: str
     path: Path

@@ -1,7 +1,7 @@
 """Define the functions that read the catalog. Each module defines those of one subject when it is imported.
 
-``planning.opening`` loads the catalog for a statement that names one of them. An object that the user may not see is
-treated as missing.
+``planning.table_opening`` loads the catalog for a statement that names one of them. An object that the user may not see
+is treated as missing.
 """
 
 from kvql_server.sql.schemas.functions import definitions, names, rights, sessions, sizes

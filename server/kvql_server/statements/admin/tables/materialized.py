@@ -24,7 +24,7 @@ from kvql_server.catalog import view_names
 from kvql_server.catalog.auth import Principal
 from kvql_server.catalog.records import Dropped, Namespace
 from kvql_server.request.context import Call
-from kvql_server.sql.planning.opening import STAR
+from kvql_server.sql.planning.table_opening import STAR
 from kvql_server.statements import formats
 from kvql_server.statements.admin import options
 from kvql_server.statements.admin.tables import fields, views

@@ -163,7 +163,7 @@ async def _pin_times(schema: Schema, request: pb.Request) -> str:
 
 def query_of(call: Call) -> tuple[pb.Request, list[str]]:
     """Return the query of a CREATE VIEW as it is stored, and the namespaces that it names."""
-    from kvql_server.sql.planning.opening import READ, queries_of, sources_of
+    from kvql_server.sql.planning.table_opening import READ, queries_of, sources_of
 
     if call.request.inputs or any(query.HasField("write") for query in queries_of(call.request)):
         raise errors.error(errors.NOT_SUPPORTED, "a view cannot read a file or change data")

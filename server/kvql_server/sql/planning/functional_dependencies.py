@@ -1,4 +1,5 @@
-"""Find the columns that GROUP BY and DISTINCT need not compare, because the primary key of their table is compared."""
+"""Find the columns that GROUP BY and DISTINCT can ignore, because they depend on a primary key that is already
+compared."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Find the comparisons of columns with subqueries that give one value, such as ``id >= (SELECT id …)``."""
+"""Find comparisons of a column with a scalar subquery, such as ``id >= (SELECT id …)``."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kvql_server.sql.expressions.trees import SUBQUERY, Node, Slot, terms_of, wa
 from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.operators.deferred_index_scan import Awaited
 from kvql_server.sql.operators.sources import OneRow, Scan
-from kvql_server.sql.planning.flow import Flow
+from kvql_server.sql.planning.plan_builder import Flow
 
 _DEPTH_MAX: Final = 6
 _TERMS_MAX: Final = 16

@@ -1,4 +1,4 @@
-"""Estimate the number of different values of the fields without an index, from the first pairs of a namespace.
+"""Estimate the number of distinct values of unindexed fields, from the first pairs of a namespace.
 
 Only numbers are kept between statements: no value, and not even the name of a field.
 """

@@ -1,4 +1,5 @@
-"""Find the facts that only the bound plan of a write shows: the paths that it reads, and the columns that it updates.
+"""Find the metadata (*facts*) that only the bound plan of a write reveals: the paths that it reads, and the columns
+that it updates.
 
 A view or a quoted name makes no difference here, because each name already refers to the slot of a table.
 """
@@ -20,8 +21,8 @@ from kvql_server.sql.history import as_of, recorded_reads
 from kvql_server.sql.history.actions import proposes_several
 from kvql_server.sql.history.effects import Write, inputs_of, needs_value
 from kvql_server.sql.planning.names import Pairs
-from kvql_server.sql.planning.opening import View
 from kvql_server.sql.planning.read_paths import existence_of, key_columns, names_in, paths_of, selects_rows, storage_of
+from kvql_server.sql.planning.table_opening import View
 
 if TYPE_CHECKING:
     from kvql_server.sql.planning.queries import Planner

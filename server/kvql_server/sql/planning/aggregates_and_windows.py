@@ -44,10 +44,10 @@ from kvql_server.sql.operators.filter_limit_distinct import Filter
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Count, Given, Once, Scan
 from kvql_server.sql.operators.windows import End, Frame, Window
-from kvql_server.sql.planning import dependent
+from kvql_server.sql.planning import functional_dependencies
 from kvql_server.sql.planning.binding import refuse
-from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.names import Names, Nest, Pairs
+from kvql_server.sql.planning.plan_builder import Flow
 from kvql_server.sql.reading.pushdown import Pushed, is_copied
 
 _WITH_DISTANCES: Final = {"float4": "float8", "time": "interval"}
@@ -71,7 +71,7 @@ def group(
     marks = _calls_of_grouping(later, grouped)
     _check_aggregates(aggregates, names.nest)
     if not (sets or marks):
-        needless = dependent.columns_in(by, names)
+        needless = functional_dependencies.columns_in(by, names)
         by = [key for key in by if key.identity not in needless]
     flow.expand(by)
     source = flow.last

@@ -23,7 +23,7 @@ from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, of_t
 from kvql_server.sql.expressions.library.types.base import Conversion
 from kvql_server.sql.expressions.trees import Node, blamed
 from kvql_server.sql.operators.joins import Producer
-from kvql_server.sql.planning.flow import Flow
+from kvql_server.sql.planning.plan_builder import Flow
 from kvql_server.transaction import Transaction
 
 _NAMES: Final = ("json_to_record", "jsonb_to_record", "json_to_recordset", "jsonb_to_recordset")

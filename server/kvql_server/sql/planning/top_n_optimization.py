@@ -1,4 +1,4 @@
-"""Plan ``operators.leading`` for a sort with a LIMIT whose input no single scan can give in order."""
+"""Plan ``operators.index_top_n`` for a sort with a LIMIT, when no single scan can deliver its input in order."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from kvql_server.sql.operators import tables
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.index_top_n import Leading, Narrowed, Nulls, Walk
 from kvql_server.sql.operators.sorting import Sort, SortKey
-from kvql_server.sql.planning import access, narrowing, tracing
-from kvql_server.sql.planning.tracing import Origin
+from kvql_server.sql.planning import access, column_lineage, predicate_pushdown
+from kvql_server.sql.planning.column_lineage import Origin
 from kvql_server.sql.reading.index_choice import FOUND_MAX, Lookup, Ordering
 
 _COUNT_MAX: Final = FOUND_MAX // 2
@@ -27,17 +27,17 @@ def first_rows(last: Operator, count: int) -> Operator:
     if (sort.count is not None and sort is not last) or sort.has_walk:
         return last
     source = sort.inputs[0]
-    is_narrow = narrowing.reads_few(source)
+    is_narrow = predicate_pushdown.reads_few(source)
     if is_narrow and source.size <= tables.ROWS_FEW and last.context.transaction.abilities.has_local_indexes:
         return last
     slots = [key.slot for key in sort.keys]
     narrowed, walks = Narrowed(), list[Walk]()
-    for origin in [*tracing.origins_of(source if sort is last else last, slots)]:
+    for origin in [*column_lineage.origins_of(source if sort is last else last, slots)]:
         scan = origin.scan
         is_worth = not (is_narrow and origin.way.joins) or source.size**2 > _GAIN_MIN * count * scan.table.size
         if is_worth and access.may_seek(scan) and (walk := _walk(origin, sort.keys, count, narrowed)) is not None:
             walks.append(walk)
-    if walks and narrowing.reads_few(source):
+    if walks and predicate_pushdown.reads_few(source):
         return Leading(last, slots, count, walks, narrowed)
     narrowed.undo()
     return last
@@ -58,7 +58,7 @@ def _walk(origin: Origin, keys: Sequence[SortKey], count: int, narrowed: Narrowe
     scan.lookup = lookup
     scan.pushed = None
     scan.ordered_by = ordering
-    narrowing.spread(origin, narrowed)
+    predicate_pushdown.spread(origin, narrowed)
     nulls: Nulls = "in order"
     if access.lacks_nulls(scan, first):
         nulls = "unwanted"

@@ -1,4 +1,5 @@
-"""Let a condition, a join or ORDER BY outside a view, a subquery or groups choose the keys or the index inside.
+"""Push a predicate, a join or ORDER BY down into a view, a subquery or an aggregation, where it can choose the keys or
+the index.
 
 The condition itself stays outside. So it is never computed for a row that the inner query leaves out, and neither an
 error nor a notice of it can show such a row. EXISTS works the other way: its conditions choose the pairs outside.
@@ -27,9 +28,9 @@ from kvql_server.sql.operators.index_top_n import Narrowed
 from kvql_server.sql.operators.joins import HashJoin, Probe
 from kvql_server.sql.operators.sources import Given, Listed, Named, Scan, Shared
 from kvql_server.sql.operators.subqueries import Apply, Subquery
-from kvql_server.sql.planning import access, tracing
-from kvql_server.sql.planning.flow import Flow
-from kvql_server.sql.planning.tracing import Origin, treats_rows_alone
+from kvql_server.sql.planning import access, column_lineage
+from kvql_server.sql.planning.column_lineage import Origin, treats_rows_alone
+from kvql_server.sql.planning.plan_builder import Flow
 
 _CHOSEN_MAX: Final = 16
 
@@ -45,7 +46,7 @@ class Start(NamedTuple):
 
     def inner(self, root: Node) -> Node:
         """Return an expression on the result of the plan as one on the pairs, as far as this is possible."""
-        return tracing.as_read(self.scan.context.nodes, self.origins, root) if self.origins else root
+        return column_lineage.as_read(self.scan.context.nodes, self.origins, root) if self.origins else root
 
     def own(self, conditions: Sequence[Node]) -> list[Node]:
         """Return those conditions on the result that depend on the pairs alone."""
@@ -150,9 +151,9 @@ def join_unions(join: HashJoin, *, is_outer: bool) -> None:
         if equality.reads_times or not _has_union(join.inputs[other]):
             continue
         slots = equality.left, equality.right
-        for source in tracing.origins_of(join.inputs[own], [slots[own]]):
+        for source in column_lineage.origins_of(join.inputs[own], [slots[own]]):
             if source.way.is_only and (column := source.nodes[0]) and (few := _narrowed_copy(source.scan)):
-                _choose_partners(tracing.origins_of(join.inputs[other], [slots[other]]), few, column)
+                _choose_partners(column_lineage.origins_of(join.inputs[other], [slots[other]]), few, column)
 
 
 def _has_union(last: Operator) -> bool:
@@ -206,9 +207,9 @@ def narrow(last: Operator, conditions: Sequence[Node]) -> None:
 
 def _origins(last: Operator, conditions: Sequence[Node]) -> list[Origin]:
     """Trace conditions back to the scans. Trace through computed columns if the table has an expression index."""
-    found = {origin.scan: origin for origin in tracing.origins(last, conditions)}
+    found = {origin.scan: origin for origin in column_lineage.origins(last, conditions)}
     if any(map(access.has_formulas, last.context.scans)):
-        for origin in tracing.origins(last, conditions, inlines=True):
+        for origin in column_lineage.origins(last, conditions, inlines=True):
             if access.has_formulas(origin.scan):
                 found[origin.scan] = origin
     return list(found.values())
@@ -217,7 +218,7 @@ def _origins(last: Operator, conditions: Sequence[Node]) -> list[Origin]:
 def part_read(last: Operator, conditions: Sequence[Node]) -> float:
     """Estimate the fraction of a plan's rows that remains after ``narrow``."""
     alone, together = [1.0], list[float]()
-    for scan, nodes, way in tracing.origins(last, [one for one in conditions if not one.contains]):
+    for scan, nodes, way in column_lineage.origins(last, [one for one in conditions if not one.contains]):
         if scan.is_large:
             part = access.narrowed(scan, [one for one in nodes if one is not None])[0] / scan.table.size
             (alone if way.is_only else together).append(part)
@@ -244,11 +245,11 @@ def _partners(join: HashJoin, sources: set[Scan]) -> Iterator[tuple[Origin, Inde
     """Yield the scans in the first input whose key or index a join compares with a column of one of ``sources``, each
     with a function that plans the values of this column."""
     for left, right, reads_times in () if join.dates else join.on:
-        for source in tracing.origins_of(join.inputs[1], [right]):
+        for source in column_lineage.origins_of(join.inputs[1], [right]):
             own = source.nodes[0]
             if reads_times or own is None or source.scan not in sources or not source.way.is_only:
                 continue
-            for partner in tracing.origins_of(join.inputs[0], [left]):
+            for partner in column_lineage.origins_of(join.inputs[0], [left]):
                 scan, column = partner.scan, partner.nodes[0]
                 assert column is not None
                 is_free = (

@@ -28,7 +28,7 @@ from kvql_server.sql.operators.joins import Expand, Producer
 from kvql_server.sql.operators.sorting import SortKey
 from kvql_server.sql.operators.subqueries import Apply, Question, Subquery
 from kvql_server.sql.planning.binding import refuse
-from kvql_server.sql.planning.guards import guards_in
+from kvql_server.sql.planning.conditional_subqueries import guards_in
 
 
 class _QuestionPlanner(Protocol):

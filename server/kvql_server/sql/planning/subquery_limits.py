@@ -22,8 +22,8 @@ from kvql_server.sql.operators.sorting import SortKey
 from kvql_server.sql.operators.sources import Given, Scan
 from kvql_server.sql.operators.subqueries import Apply, Lateral
 from kvql_server.sql.operators.subquery_early_exit import Demand, Enough, Part, Seeker
-from kvql_server.sql.planning import access, tracing
-from kvql_server.sql.planning.leading import ordering_of
+from kvql_server.sql.planning import access, column_lineage
+from kvql_server.sql.planning.top_n_optimization import ordering_of
 
 _Path = tuple[str, ...]
 
@@ -79,7 +79,9 @@ def _seeker(join: HashJoin, after: Sequence[Operator], last: Operator, keys: Seq
     equal, ends = dict(_equalities(join, scan)), [*_ends(join, scan, after)]
     fields: Sequence[_Path] = ()
     if keys:
-        origin = next((one for one in tracing.origins_of(last, [key.slot for key in keys]) if one.scan is scan), None)
+        origin = next(
+            (one for one in column_lineage.origins_of(last, [key.slot for key in keys]) if one.scan is scan), None
+        )
         if origin is None or not (fields := ordering_of(origin, keys).fields):
             return None
     usable = [index for index in scan.table.record.indexes if not (index.condition or index.nulls_equal)]
@@ -94,7 +96,7 @@ def _seeker(join: HashJoin, after: Sequence[Operator], last: Operator, keys: Seq
 
 def _equalities(join: HashJoin, scan: Scan) -> Iterator[tuple[_Path, Slot]]:
     """Yield the fields that a join compares as an index does, each with the slot of the values that it must equal."""
-    for origin in tracing.origins_of(join.inputs[1], [one.right for one in join.on]):
+    for origin in column_lineage.origins_of(join.inputs[1], [one.right for one in join.on]):
         for one, node in zip(join.on, origin.nodes, strict=True):
             field = node and scan.field_of(node)
             if field and casts.is_read_raw(field.type.declared, scan.where.rules):

@@ -19,7 +19,7 @@ from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.operators.joins import Span
 from kvql_server.sql.operators.sources import Given, Scan
 from kvql_server.sql.planning import access
-from kvql_server.sql.planning.flow import Flow
+from kvql_server.sql.planning.plan_builder import Flow
 
 _LOWER: Final = (pb.OP_GT, pb.OP_GE)
 _TIMES: Final = ("timestamptz", "timestamp")

@@ -15,7 +15,7 @@ from kvql_server.sql.operators.index_top_n import Leading
 from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.sources import Named, Scan, Shared
 from kvql_server.sql.operators.windows import FOLLOWING, Frame, Window
-from kvql_server.sql.planning import leading
+from kvql_server.sql.planning import top_n_optimization
 
 _UPPER_BOUNDS: Final = frozenset({pb.OP_LE, pb.OP_LT, pb.OP_EQ, pb.OP_BETWEEN})
 _NUMBERS: Final = ("row_number", "rank")
@@ -54,7 +54,7 @@ class _Numbering(NamedTuple):
         return not later.reverses_ties and keys == own[: len(keys)]
 
     def stop_after(self, count: int) -> None:
-        first_rows = leading.first_rows(self.sort, count)
+        first_rows = top_n_optimization.first_rows(self.sort, count)
         if not isinstance(first_rows, Leading):
             return
         first_rows.keeps_ties = True

@@ -10,7 +10,7 @@ from kvql.values import Type
 from kvql.values.intervals import SplitInterval
 from kvql_server.sql.expressions.library import arrays
 from kvql_server.sql.expressions.trees import Node, Slot
-from kvql_server.sql.planning.flow import Flow
+from kvql_server.sql.planning.plan_builder import Flow
 
 
 def as_stored(flow: Flow, slot: Slot, node: Node, *, has_pairs: bool) -> Slot:

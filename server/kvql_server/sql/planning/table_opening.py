@@ -159,7 +159,7 @@ async def opened(
             if source.kind == pb.Source.FUNCTION and any(
                 "_populate_record" in name for e in source.expressions for name in e.names
             ):
-                from kvql_server.sql.planning.records import with_definitions
+                from kvql_server.sql.planning.json_to_record import with_definitions
 
                 if context.constants is not None:  # the columns follow from a table that is no source
                     context.constants.is_reusable &= context.makes_function
@@ -428,9 +428,9 @@ async def _table(
     if is_known and (len(query.sources) > 1 or query.has_others):
         table.take_figures()
     if is_known and len(query.sources) > 1:
-        from kvql_server.sql.planning import samples
+        from kvql_server.sql.planning import cardinality_sampling
 
-        table.sampled = await samples.distinct(
+        table.sampled = await cardinality_sampling.distinct(
             transaction, namespace, size, may_wait=not sql_context(call).makes_function
         )
     table.scan_size = transaction.reading.scan_size(namespace) if call.request.mode else ""
