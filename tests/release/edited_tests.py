@@ -28,6 +28,7 @@ _MOVED = {
     b"from kvql_server.executor import taking": b"from kvql_server.executor.commands import taking",
     b"kvql_server.request.context.time": b"kvql_server.request.work.time",
     b"from kvql_server.model.rules import": b"from kvql_server.model.validation import",
+    b"from kvql_server.sql.reading import": b"from kvql_server.sql.scans import",
     b"hashtable.sharing.writers.": b"hashtable.multiprocess.writers.",
     b"kvql_server.frontends.local.write_turn.": b"kvql_server.frontends.local.single_writer_lock.",
     b"kvql_server.request.work.": b"kvql_server.request.running_request.",

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from kvql_server.frontends.postgres import prepared
 from kvql_server.sql.expressions import partial_indexes, view_dialect_boundaries
-from kvql_server.sql.reading import indexed
+from kvql_server.sql.scans import indexed
 from kvql_server.statements.constraints import checking, rules
 from kvql_server.statements.write import through_views
 

@@ -19,7 +19,7 @@ from kvql_server.request.pages import Pages
 from kvql_server.sql import expressions
 from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.traps import resembles_glob
-from kvql_server.sql.reading.pairs import read
+from kvql_server.sql.scans.pairs import read
 from kvql_server.statements import keys
 from kvql_server.statements.admin import dropped
 from kvql_server.system.accounts import limit_text

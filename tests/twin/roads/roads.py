@@ -27,7 +27,7 @@ from kvql_server.sql.operators import (
 )
 from kvql_server.sql.operators.columnar import evaluation
 from kvql_server.sql.planning import access, functional_dependencies, paging, predicate_pushdown
-from kvql_server.sql.reading import index_choice, indexed, members
+from kvql_server.sql.scans import gin_index_search, index_choice, indexed
 from kvql_server.sql.vectors import stored
 from kvql_server.statements.prepared import codegen, plan_cache, policy
 from kvql_server.statements.write import insert_rows, run_parts
@@ -210,18 +210,23 @@ fifth execution replaces it with one for the statement's literals."""
 _OVERFLOWING: Changes = _COLUMNS | {index_choice: {"FOUND_MAX": 0, "expected": lambda *_: 0}}
 _BY_MEMBERS = Road(
     "members",
-    ((members, "_complete"), (index_predicates, "_of_json"), _INDEX),
+    ((gin_index_search, "_complete"), (index_predicates, "_of_json"), _INDEX),
     adds_indexes=True,
     reads_others=True,
     generate=of_members,
 )
 _WITH_INDEXES = (
     Road("indexes, then columns", (_INDEX, _VECTORS), changes=_OVERFLOWING, adds_indexes=True, reads_others=True),
-    replace(_BY_MEMBERS, name="members, prepared", proofs=((members, "_complete"), _IN_TRANSACTION), changes=_PREPARED),
+    replace(
+        _BY_MEMBERS,
+        name="members, prepared",
+        proofs=((gin_index_search, "_complete"), _IN_TRANSACTION),
+        changes=_PREPARED,
+    ),
     replace(
         _BY_MEMBERS,
         name="members, in layers",
-        proofs=((members, "_complete"), (bulk_indexes, "_without"), (index_size_estimates, "_outline_of")),
+        proofs=((gin_index_search, "_complete"), (bulk_indexes, "_without"), (index_size_estimates, "_outline_of")),
         changes=_SPILLED_WRITES,
         in_folder=True,
         restarts=True,
@@ -229,7 +234,7 @@ _WITH_INDEXES = (
     replace(
         _BY_MEMBERS, name="members, then columns", proofs=((sources.Scan, "_instead_of_index"),), changes=_OVERFLOWING
     ),
-    replace(_BY_MEMBERS, name="members, MongoDB", proofs=((members, "_complete"), _INDEX), door=doors.OnMongo),
+    replace(_BY_MEMBERS, name="members, MongoDB", proofs=((gin_index_search, "_complete"), _INDEX), door=doors.OnMongo),
     replace(_BY_MEMBERS, name="members, port", door=doors.Port, changes=_PREPARED),
 )
 

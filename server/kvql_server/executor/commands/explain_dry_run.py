@@ -25,8 +25,8 @@ from kvql_server.request.feature_detection import command_of, writes_members
 from kvql_server.request.pages import Pages
 from kvql_server.sql.expressions import access_path
 from kvql_server.sql.expressions.access_path import FULL
-from kvql_server.sql.reading.explain import Stage, described, explained, with_totals
-from kvql_server.sql.reading.sorted_rows import in_order
+from kvql_server.sql.scans.explain import Stage, described, explained, with_totals
+from kvql_server.sql.scans.sorted_rows import in_order
 from kvql_server.statements import lists
 from kvql_server.statements.returned_pairs import ExpiryChanges, ReturnedPairs, Rows
 from kvql_server.statements.write import runs

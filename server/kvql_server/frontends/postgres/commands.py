@@ -24,7 +24,7 @@ from kvql_server.frontends.postgres.rows import Columns, columns_of
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.text_statements import TextStatement
 from kvql_server.request.reports import PREFIX_COLUMNS
-from kvql_server.sql.reading import explain
+from kvql_server.sql.scans import explain
 from kvql_server.sql.session_settings import SETTINGS
 from kvql_server.sql.type_inference import Column
 from kvql_server.statements import keys, lists

@@ -20,7 +20,7 @@ from kvql_server.sql.operators.joins import HashJoin, Join, KeyJoin
 from kvql_server.sql.operators.sources import Count, Listed, Scan
 from kvql_server.sql.operators.subqueries import Apply
 from kvql_server.sql.operators.tables import Table
-from kvql_server.sql.reading.explain import Stage
+from kvql_server.sql.scans.explain import Stage
 
 _Fields = dict[str, Any]
 _TYPES: Final = {

@@ -101,7 +101,7 @@ Ranges = list[tuple[str, str]]
 
 
 class Members(NamedTuple):
-    """A part of a condition that an index ``USING gin`` answers (see ``reading.members``)."""
+    """A part of a condition that an index ``USING gin`` answers (see ``scans.gin_index_search``)."""
 
     declared: Index
     searches: Callable[[Sequence[Any]], list[Ranges]]

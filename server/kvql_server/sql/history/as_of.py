@@ -40,8 +40,8 @@ from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.history import retention
 from kvql_server.sql.history.primary_keys import with_primary_keys
-from kvql_server.sql.reading import pairs
-from kvql_server.sql.reading.pairs import Visible
+from kvql_server.sql.scans import pairs
+from kvql_server.sql.scans.pairs import Visible
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.converted import as_it_was, converted, converted_pages
 from kvql_server.transaction.interfaces import SharedSnapshot

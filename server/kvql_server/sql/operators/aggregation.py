@@ -24,7 +24,7 @@ from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.filter_limit_distinct import Distinct
 from kvql_server.sql.operators.sorting import SortKey, sort_keys
 from kvql_server.sql.operators.sources import Given
-from kvql_server.sql.reading.sorted_rows import in_order
+from kvql_server.sql.scans.sorted_rows import in_order
 from kvql_server.sql.vectors.base import Vector
 
 if TYPE_CHECKING:

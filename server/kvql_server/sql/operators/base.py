@@ -28,7 +28,7 @@ from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType, united
 from kvql_server.sql.expressions.trees import Node, Nodes, Slot
 from kvql_server.sql.operators.batches import Batch
-from kvql_server.sql.reading.explain import Stage
+from kvql_server.sql.scans.explain import Stage
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:

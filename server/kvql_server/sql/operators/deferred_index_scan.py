@@ -11,7 +11,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions.index_predicates import Written
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Operator, is_of_rows
-from kvql_server.sql.reading import index_choice
+from kvql_server.sql.scans import index_choice
 
 if TYPE_CHECKING:
     from kvql_server.sql.operators.sources import Scan

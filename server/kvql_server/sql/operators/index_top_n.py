@@ -19,8 +19,8 @@ from kvql_server.sql.operators.base import Batches, Operator, is_of_rows
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.joins import HashJoin
 from kvql_server.sql.operators.sources import Scan
-from kvql_server.sql.reading import index_choice
-from kvql_server.sql.reading.index_choice import FOUND_MAX, Lookup
+from kvql_server.sql.scans import index_choice
+from kvql_server.sql.scans.index_choice import FOUND_MAX, Lookup
 
 _SPARE_MIN, _SPARE_MAX = 256, 3000
 _SPARE_PART: Final = 12

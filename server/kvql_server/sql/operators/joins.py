@@ -36,7 +36,7 @@ from kvql_server.sql.operators.base import Batches, Operator, chained, columnar,
 from kvql_server.sql.operators.batches import BATCH_ROWS, Batch, with_nulls
 from kvql_server.sql.operators.filter_limit_distinct import KEY_BYTES, watched
 from kvql_server.sql.operators.sources import Given, Listed, Scan
-from kvql_server.sql.reading import index_choice
+from kvql_server.sql.scans import index_choice
 from kvql_server.transaction.key_pages import usual_count
 
 if TYPE_CHECKING:

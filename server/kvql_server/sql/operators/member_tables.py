@@ -30,9 +30,9 @@ from kvql_server.transaction.interfaces import Decided
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.trees import Slot
     from kvql_server.sql.operators.subqueries import Subquery
-    from kvql_server.sql.reading.index_choice import Lookup
-    from kvql_server.sql.reading.indexed import Rows
-    from kvql_server.sql.reading.pushdown import Pushed
+    from kvql_server.sql.scans.index_choice import Lookup
+    from kvql_server.sql.scans.indexed import Rows
+    from kvql_server.sql.scans.pushdown import Pushed
 
 _PAGE: Final = 256
 """So many members are decoded before other requests can run."""

@@ -13,8 +13,8 @@ from kvql_server.sql.expressions.library.ordering import Descending, order_key
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Batches, Operator, chained, columnar
 from kvql_server.sql.operators.batches import Batch
-from kvql_server.sql.reading.indexed import Rows, TooFar
-from kvql_server.sql.reading.sorted_rows import ordered
+from kvql_server.sql.scans.indexed import Rows, TooFar
+from kvql_server.sql.scans.sorted_rows import ordered
 
 
 class SortKey(NamedTuple):

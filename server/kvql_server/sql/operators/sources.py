@@ -31,10 +31,10 @@ from kvql_server.sql.operators.batches import ONE_ROW, Batch
 from kvql_server.sql.operators.filter_limit_distinct import Combine, Seen, Side
 from kvql_server.sql.operators.shared_catalog_rows import Listing
 from kvql_server.sql.operators.tables import Table
-from kvql_server.sql.reading.explain import described
-from kvql_server.sql.reading.index_choice import VALUES_MAX, Lookup, Ordering, for_values
-from kvql_server.sql.reading.indexed import GIVEN_UP, Rows
-from kvql_server.sql.reading.pushdown import Pushed
+from kvql_server.sql.scans.explain import described
+from kvql_server.sql.scans.index_choice import VALUES_MAX, Lookup, Ordering, for_values
+from kvql_server.sql.scans.indexed import GIVEN_UP, Rows
+from kvql_server.sql.scans.pushdown import Pushed
 
 if TYPE_CHECKING:
     from kvql_server.engines.column_cache.frame import Frame, View
@@ -220,11 +220,11 @@ class Scan(Operator):
                 kinds = field.constants.peek().kinds() if transaction.abilities.is_near else 0
             if not kinds:
                 continue
-            from kvql_server.sql.reading import index_kinds
+            from kvql_server.sql.scans import index_type_mismatches
 
-            find = partial(index_kinds.find_unguarded, transaction, self.table.namespace, self.work)
-            prefix = index_kinds.prefix_of(lookup, position)
-            if await index_kinds.contains(find, lookup.declared, prefix, OPPOSITE[kinds]):
+            find = partial(index_type_mismatches.find_unguarded, transaction, self.table.namespace, self.work)
+            prefix = index_type_mismatches.prefix_of(lookup, position)
+            if await index_type_mismatches.contains(find, lookup.declared, prefix, OPPOSITE[kinds]):
                 field.comparison.report(self.context.builder.skipped)
 
     async def _pages(self, path: access_path.Path) -> AsyncIterator[Page]:

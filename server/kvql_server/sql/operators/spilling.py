@@ -20,7 +20,7 @@ from kvql_server.sql.operators.base import Batches, Operator, columnar
 from kvql_server.sql.operators.batches import BATCH_ROWS, Batch
 from kvql_server.sql.operators.sorting import SortKey, sort_keys
 from kvql_server.sql.operators.spools import Blocks, Spool, joined
-from kvql_server.sql.reading.sorted_rows import in_order
+from kvql_server.sql.scans.sorted_rows import in_order
 
 _PARTITIONS: Final = 16
 _LEVELS_MAX: Final = 6

@@ -21,9 +21,9 @@ from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Batches, Operator
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.sources import Scan
-from kvql_server.sql.reading import index_choice
-from kvql_server.sql.reading.index_choice import FOUND_MAX
-from kvql_server.sql.reading.indexed import Rounds, TooFar
+from kvql_server.sql.scans import index_choice
+from kvql_server.sql.scans.index_choice import FOUND_MAX
+from kvql_server.sql.scans.indexed import Rounds, TooFar
 
 if TYPE_CHECKING:
     from kvql_server.sql.operators.joins import HashJoin, Partners

@@ -12,9 +12,9 @@ from kvql_server.engines.index_entries import Found, Search
 from kvql_server.sql.expressions.access_path import FULL, Path, point
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.history import as_of
-from kvql_server.sql.reading import indexed, pairs
-from kvql_server.sql.reading.index_choice import Lookup
-from kvql_server.sql.reading.pushdown import Pushed
+from kvql_server.sql.scans import indexed, pairs
+from kvql_server.sql.scans.index_choice import Lookup
+from kvql_server.sql.scans.pushdown import Pushed
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.converted import as_stored
 from kvql_server.transaction.interfaces import Decided

@@ -20,7 +20,7 @@ A write takes the same way: ``writes`` binds its clauses, ``assignment_targets``
 A query that needs only its first rows stops early, in one of three ways:
 
 - For ORDER BY and LIMIT on the first table: the scan follows an index until the sort has enough rows. If the next key
-  has the other direction, it reads the last ties from their other end (``reading.indexed``).
+  has the other direction, it reads the last ties from their other end (``scans.indexed``).
 - For the same on a joined table, on groups, on a UNION, or for a window that never looks ahead, such as ``rank``: the
   whole plan runs on the first entries of an index, and again on more until its first rows are certain.
   ``planning.column_lineage`` finds the scans, and their partners follow them (``operators.index_top_n``).

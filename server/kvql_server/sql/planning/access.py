@@ -35,8 +35,8 @@ from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.operators.subqueries import Subquery
 from kvql_server.sql.planning import implied
 from kvql_server.sql.planning.plan_builder import Flow, share
-from kvql_server.sql.reading import index_choice, pushdown
-from kvql_server.sql.reading.index_choice import FOUND_MAX, TERMS_MAX, Lookup, Ordering
+from kvql_server.sql.scans import index_choice, pushdown
+from kvql_server.sql.scans.index_choice import FOUND_MAX, TERMS_MAX, Lookup, Ordering
 
 _AS_STORED: Final = frozenset({Type.INTEGER, Type.DECIMAL, Type.TEXT, Type.BOOLEAN})
 """The declared types whose values are read as JSON has them."""
@@ -226,7 +226,7 @@ def condition_of(scan: Scan, conditions: Sequence[TypedNode]) -> Condition:
     of_members = [one for one in record.indexes if one.method and gin_index_keys.listed(one, record.fields)]
     if not (of_members and conditions):
         return where
-    from kvql_server.sql.reading.members import with_members
+    from kvql_server.sql.scans.gin_index_search import with_members
 
     where = with_members(record, where, of_members)
     if scan.context.transaction.abilities.has_local_indexes:
@@ -243,7 +243,7 @@ def _of_fields(scan: Scan, conditions: Sequence[TypedNode]) -> Condition:
     nodes = list(walk(conditions, bool))
     if not (has_formulas(scan) or any(one.node.name == "->>" for one in nodes)):
         return Condition.of(conditions, rules)
-    from kvql_server.sql.reading.formulas import indexed
+    from kvql_server.sql.scans.expression_index_matching import indexed
 
     return Condition.of(conditions, rules, indexed(record, nodes, rules))
 
@@ -299,7 +299,7 @@ def choose_branches(scan: Scan, conditions: Sequence[Node]) -> None:
 def _by_primary_key(scan: Scan, builder: Builder, conditions: Sequence[Node]) -> tuple[Known[Path], list[Node]] | None:
     """Return the key of the only row, and the conditions that give it, if the whole primary key equals constants. Other
     types than integers and texts have several spellings, and use the index."""
-    from kvql_server.sql.reading.row_keys import key_of
+    from kvql_server.sql.scans.row_keys import key_of
 
     primary, found = scan.table.record.primary_key, dict[str, tuple[Known[Any], Node]]()
     columns = primary.columns if primary else ()

@@ -48,7 +48,7 @@ from kvql_server.sql.planning import functional_dependencies
 from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.names import Names, Nest, Pairs
 from kvql_server.sql.planning.plan_builder import Flow
-from kvql_server.sql.reading.pushdown import Pushed, is_copied
+from kvql_server.sql.scans.pushdown import Pushed, is_copied
 
 _WITH_DISTANCES: Final = {"float4": "float8", "time": "interval"}
 

@@ -18,8 +18,8 @@ from kvql_server.sql.operators.filter_limit_distinct import Append, Compute, Fil
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.planning import access, predicate_pushdown
-from kvql_server.sql.reading.index_choice import Ordering
-from kvql_server.sql.reading.indexed import SPARE_MAX
+from kvql_server.sql.scans.index_choice import Ordering
+from kvql_server.sql.scans.indexed import SPARE_MAX
 
 _CALLS_MAX: Final = 8
 

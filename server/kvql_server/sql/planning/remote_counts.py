@@ -13,8 +13,8 @@ from kvql_server.engines.index_entries import Search, is_null
 from kvql_server.sql.operators import tables
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.sources import Scan
-from kvql_server.sql.reading import index_choice
-from kvql_server.sql.reading.index_choice import Lookup
+from kvql_server.sql.scans import index_choice
+from kvql_server.sql.scans.index_choice import Lookup
 
 _SEARCHES_MAX: Final = 16
 _FEW_TERMS: Final = 32

@@ -23,8 +23,8 @@ from kvql_server.sql.planning.clauses import Clauses, Order
 from kvql_server.sql.planning.joining import Joiner
 from kvql_server.sql.planning.plan_builder import Flow
 from kvql_server.sql.planning.sources import Plan
-from kvql_server.sql.reading.index_choice import FOUND_MAX, Ordering, expected
-from kvql_server.sql.reading.indexed import SPARE_MAX
+from kvql_server.sql.scans.index_choice import FOUND_MAX, Ordering, expected
+from kvql_server.sql.scans.indexed import SPARE_MAX
 
 _SHORT_ROWS: Final = 4096
 """For a LIMIT up to this, the pairs are read sooner than their columns are made."""

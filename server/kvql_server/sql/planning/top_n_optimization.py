@@ -12,7 +12,7 @@ from kvql_server.sql.operators.index_top_n import Leading, Narrowed, Nulls, Walk
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.planning import access, column_lineage, predicate_pushdown
 from kvql_server.sql.planning.column_lineage import Origin
-from kvql_server.sql.reading.index_choice import FOUND_MAX, Lookup, Ordering
+from kvql_server.sql.scans.index_choice import FOUND_MAX, Lookup, Ordering
 
 _COUNT_MAX: Final = FOUND_MAX // 2
 _GAIN_MIN: Final = 3

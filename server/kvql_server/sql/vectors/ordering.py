@@ -12,7 +12,7 @@ from kvql.values.times import EPOCH
 from kvql_server.engines.column_cache.growing import Array
 from kvql_server.request.running_request import PIECE_ROWS, Work
 from kvql_server.sql.expressions.library.ordering import order_key
-from kvql_server.sql.reading.sorted_rows import in_order
+from kvql_server.sql.scans.sorted_rows import in_order
 from kvql_server.sql.vectors.base import Constant, Vector
 from kvql_server.sql.vectors.dictionary import STEP, Dictionary, Words
 from kvql_server.sql.vectors.documents import plain

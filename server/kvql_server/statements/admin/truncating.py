@@ -12,7 +12,7 @@ from kvql_server.engines.base import DamagedLayer
 from kvql_server.request.context import Call
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.history import recorded_reads
-from kvql_server.sql.reading.explain import Stage, explained, with_totals
+from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.transaction import Transaction
 
 

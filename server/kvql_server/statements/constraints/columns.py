@@ -24,7 +24,7 @@ from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.assigning import assigned_all, unconverted_type
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.reading.row_keys import keys_of, keys_of_digits
+from kvql_server.sql.scans.row_keys import keys_of, keys_of_digits
 from kvql_server.statements.constraints.declared import conform_member, member_text
 
 _KNOWN_MAX: Final = 4096

@@ -16,7 +16,7 @@ from kvql_server.engines.index_entries import is_null
 from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.ordering import json_python, narrow_decoder
-from kvql_server.sql.reading.row_keys import keys_of
+from kvql_server.sql.scans.row_keys import keys_of
 from kvql_server.transaction import Transaction, scratch
 from kvql_server.transaction.guards import Parent
 

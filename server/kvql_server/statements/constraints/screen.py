@@ -13,7 +13,7 @@ from kvql_server.catalog.records import NAMESPACE, Constraint
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import Definition, entries_of, is_null
-from kvql_server.sql.reading.row_keys import key_of
+from kvql_server.sql.scans.row_keys import key_of
 from kvql_server.statements.constraints.rows import Row, Table, row_of, table_of
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Reader

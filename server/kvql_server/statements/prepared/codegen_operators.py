@@ -52,9 +52,9 @@ from kvql_server.sql.operators.subqueries import Apply, Lateral, Subquery, resul
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.operators.windows import Window
 from kvql_server.sql.planning import access
-from kvql_server.sql.reading import index_choice, indexed
-from kvql_server.sql.reading.index_choice import Lookup
-from kvql_server.sql.reading.row_keys import key_of
+from kvql_server.sql.scans import index_choice, indexed
+from kvql_server.sql.scans.index_choice import Lookup
+from kvql_server.sql.scans.row_keys import key_of
 from kvql_server.statements.prepared.codegen import Code, need
 from kvql_server.transaction.direct import Pairs, Reader, TooMany
 

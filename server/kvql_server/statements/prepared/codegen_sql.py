@@ -28,7 +28,7 @@ from kvql_server.sql.expressions.library.json_concatenation_guard import Glued
 from kvql_server.sql.operators.subqueries import Apply
 from kvql_server.sql.planning.names import Pairs
 from kvql_server.sql.planning.sources import Plan
-from kvql_server.sql.reading.row_keys import key_of
+from kvql_server.sql.scans.row_keys import key_of
 from kvql_server.statements import jobs
 from kvql_server.statements.constraints import defaults
 from kvql_server.statements.prepared.codegen import need

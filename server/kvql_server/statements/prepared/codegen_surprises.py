@@ -1,4 +1,4 @@
-"""Let prepared functions do the checks of ``operators.mixed_keys`` and ``reading.index_kinds``."""
+"""Let prepared functions do the checks of ``operators.mixed_keys`` and ``scans.index_type_mismatches``."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from kvql.support.stepping import step
 from kvql_server.engines.index_entries import Found, Search
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.surprises import OPPOSITE, Comparison, conflict, kind_of, kinds_in
-from kvql_server.sql.reading import index_kinds
-from kvql_server.sql.reading.index_choice import Lookup
+from kvql_server.sql.scans import index_type_mismatches
+from kvql_server.sql.scans.index_choice import Lookup
 from kvql_server.transaction.direct import Reader
 
 
@@ -26,7 +26,7 @@ class IndexCheck:
         """Return ``lookup``, which searches for values of these kinds."""
         if not kinds:
             return lookup
-        prefix = index_kinds.prefix_of(lookup, self._position) if self._position else ""
+        prefix = index_type_mismatches.prefix_of(lookup, self._position) if self._position else ""
         question = io.direct.revision, lookup.declared, prefix, kinds
         asked, is_mixed = self._last
         if question != asked:
@@ -41,7 +41,7 @@ def _contains(io: Reader, storage: str, lookup: Lookup, prefix: str, kinds: int)
     async def find(search: Search) -> Found | None:
         return io.direct.find(storage, search)
 
-    return step(index_kinds.contains(find, lookup.declared, prefix, kinds))
+    return step(index_type_mismatches.contains(find, lookup.declared, prefix, kinds))
 
 
 class HashedColumn:

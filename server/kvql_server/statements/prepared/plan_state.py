@@ -1,7 +1,7 @@
 """Save the state of a tree of operators before it runs, and put it back afterwards.
 
 This looks at the objects themselves, so an operator needs no code to begin again. It must hold its state in attributes,
-in lists, sets and dictionaries, or in objects of the packages ``operators`` and ``reading``. Their
+in lists, sets and dictionaries, or in objects of the packages ``operators`` and ``scans``. Their
 attributes are set again, so a record that never changes must be a named tuple, not a frozen dataclass.
 
 A plan that holds an object of any other class is not kept, unless that class is listed here. Its state could survive
@@ -40,13 +40,13 @@ from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.memory_metering import Meter
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
 from kvql_server.sql.operators.shared_catalog_rows import Listing
-from kvql_server.sql.reading.index_choice import Lookup
-from kvql_server.sql.reading.pushdown import Pushed
+from kvql_server.sql.scans.index_choice import Lookup
+from kvql_server.sql.scans.pushdown import Pushed
 from kvql_server.statements.prepared.codegen import need
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
 
-_PACKAGES: Final = ("kvql_server.sql.operators.", "kvql_server.sql.reading.")
+_PACKAGES: Final = ("kvql_server.sql.operators.", "kvql_server.sql.scans.")
 _WITH_STATE: Final = (Memory, Builder, Constants, Skipped, FieldPath, Decoder, Dates, Meter)
 _OF_REQUEST: Final = (Work, Transaction, Held, Listing, Lane)
 _OF_CONSTANTS: Final = (Lookup, Search, Path, Condition, Pushed)

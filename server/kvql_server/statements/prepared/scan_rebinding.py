@@ -13,8 +13,8 @@ from typing import Any, Final
 from kvql.errors import Error
 from kvql_server.engines.errors import Unusual
 from kvql_server.sql.operators.sources import Scan
-from kvql_server.sql.reading import index_choice
-from kvql_server.sql.reading.index_choice import FOUND_MAX, Lookup
+from kvql_server.sql.scans import index_choice
+from kvql_server.sql.scans.index_choice import FOUND_MAX, Lookup
 from kvql_server.statements.prepared.codegen import need
 from kvql_server.transaction import Transaction
 

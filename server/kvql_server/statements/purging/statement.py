@@ -29,7 +29,7 @@ from kvql_server.sql.expressions.batch_function_builder import absent
 from kvql_server.sql.expressions.collection_misuse_notices import MET_SUMMARY
 from kvql_server.sql.expressions.decoding import alternatives
 from kvql_server.sql.history import erased, read_digest_recording, retention
-from kvql_server.sql.reading.explain import Stage, explained, with_totals
+from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.statements import constraints
 from kvql_server.statements.constraints.rows import Table, table_of
 from kvql_server.statements.purging import outcomes, references

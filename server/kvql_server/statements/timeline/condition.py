@@ -43,7 +43,7 @@ from kvql_server.sql.functions.history import (
     CommitStates,
 )
 from kvql_server.sql.history.as_of import doubt_time
-from kvql_server.sql.reading.row_keys import key_of
+from kvql_server.sql.scans.row_keys import key_of
 from kvql_server.statements.read.history_columns import ERASED, FIELDS, KEY, TOTALS
 from kvql_server.statements.timeline import calls, undone, unreviewed, wrong_times
 from kvql_server.statements.timeline.commits import Commit

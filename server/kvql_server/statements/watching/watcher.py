@@ -34,7 +34,7 @@ from kvql_server.request.errors import engine_error
 from kvql_server.request.pages import Pages
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.execution import placed
-from kvql_server.sql.reading import pairs
+from kvql_server.sql.scans import pairs
 from kvql_server.statements.watching import altered_rows, events, replicas, rights
 from kvql_server.statements.watching.commit_parts import CommitParts
 from kvql_server.statements.watching.positions import Progress, Start, View

@@ -26,7 +26,7 @@ from kvql_server.sql import expressions
 from kvql_server.sql.expressions import Builder
 from kvql_server.sql.expressions.access_path import Path, compared, intersect
 from kvql_server.sql.history import retention
-from kvql_server.sql.reading import pairs
+from kvql_server.sql.scans import pairs
 from kvql_server.statements.watching.watcher import dropped
 from kvql_server.statements.write.new_fields import NewFields
 from kvql_server.transaction import Transaction

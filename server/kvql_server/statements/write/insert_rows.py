@@ -45,8 +45,8 @@ from kvql_server.sql.operators.projection import Feed, Projection
 from kvql_server.sql.planning.assignment_targets import EXPIRES_AT, TTL
 from kvql_server.sql.planning.write_plans import ValuesPlan
 from kvql_server.sql.planning.writes import NO_COLUMNS
-from kvql_server.sql.reading.explain import Stage
-from kvql_server.sql.reading.row_keys import key_of
+from kvql_server.sql.scans.explain import Stage
+from kvql_server.sql.scans.row_keys import key_of
 from kvql_server.statements.constraints import declared, defaults
 from kvql_server.statements.constraints.columns import decoded
 from kvql_server.statements.keys import many

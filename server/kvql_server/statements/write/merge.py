@@ -29,7 +29,7 @@ from kvql_server.sql.operators.projection import Feed, Projection
 from kvql_server.sql.planning import write_plans
 from kvql_server.sql.planning.write_plans import MergePlan, SetPlan
 from kvql_server.sql.planning.writes import When, expressions_in, from_clause
-from kvql_server.sql.reading.explain import Stage, explained, with_totals
+from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.statements.constraints import defaults
 from kvql_server.statements.read.sparse_fields import correct_hints
 from kvql_server.statements.write import insert

@@ -43,8 +43,8 @@ from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.misspelt_names import TRUE, Program
 from kvql_server.sql.history import as_of, erased, former_tables, recorded_reads, undo_records
 from kvql_server.sql.history.deletions import Deletions, names_deletions
-from kvql_server.sql.reading import pairs
-from kvql_server.sql.reading.explain import Stage, described, explained, with_totals
+from kvql_server.sql.scans import pairs
+from kvql_server.sql.scans.explain import Stage, described, explained, with_totals
 from kvql_server.statements import jobs
 from kvql_server.statements.constraints.pages import same_keys
 from kvql_server.statements.keys import RESTORE_HINT, many, missing

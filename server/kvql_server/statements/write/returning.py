@@ -21,7 +21,7 @@ from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.batches import Batch, with_nulls
 from kvql_server.sql.operators.projection import Projection
 from kvql_server.sql.planning.write_plans import ReturningPlan
-from kvql_server.sql.reading.row_keys import key_of
+from kvql_server.sql.scans.row_keys import key_of
 
 MESSAGE_SPARE_BYTES = 65_536
 _ROWS: Final = 1_024

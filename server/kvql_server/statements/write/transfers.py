@@ -30,7 +30,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.key_rule import check_keys, rule_of
 from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.request.value_rule import value_rule
-from kvql_server.sql.reading.explain import Stage, explained, with_totals
+from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.statements.keys import exists, missing
 from kvql_server.statements.write.applying import make_room
 from kvql_server.transaction import Transaction

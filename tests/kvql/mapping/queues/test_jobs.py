@@ -13,7 +13,7 @@ from functools import partial
 import pytest
 from kvql_server.executor.commands import taking
 from kvql_server.frontends.local.session import LocalSession
-from kvql_server.sql.reading import index_choice
+from kvql_server.sql.scans import index_choice
 
 import kvql
 from kvql.mapping.queues.leases import SweepSchedule

@@ -15,7 +15,7 @@ from kvql_server.executor import Work, step
 from kvql_server.request.memory import Memory
 from kvql_server.sql.expressions.library import operators
 from kvql_server.sql.expressions.library.ordering import group_key, json_python, order_key
-from kvql_server.sql.reading.sorted_rows import ordered
+from kvql_server.sql.scans.sorted_rows import ordered
 
 from kvql.values import Json
 from tests.server.sql.expressions.values import anything, jsons, numbers

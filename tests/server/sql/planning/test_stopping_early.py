@@ -8,7 +8,7 @@ from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.request import time_slices
 from kvql_server.sql.operators import subqueries
 from kvql_server.sql.planning import access
-from kvql_server.sql.reading import index_choice
+from kvql_server.sql.scans import index_choice
 
 import kvql
 from tests.server.statements.prepared.test_plans import ask

@@ -183,7 +183,7 @@ def _new_values(
 
 
 def _key_of(record: Namespace, value: Json) -> str:
-    from kvql_server.sql.reading import row_keys
+    from kvql_server.sql.scans import row_keys
 
     assert record.primary_key is not None
     return row_keys.key_of([json_python(value)[column] for column in record.primary_key.columns])

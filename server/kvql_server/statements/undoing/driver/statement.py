@@ -13,7 +13,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted
 from kvql_server.engines.definitions import UNDO_KEY
 from kvql_server.request.context import Call
 from kvql_server.sql.history import actions, undo_records
-from kvql_server.sql.reading.explain import Stage, explained, with_totals
+from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.returned_pairs import ExpiryChanges
 from kvql_server.statements.undoing.catalog import catalogs

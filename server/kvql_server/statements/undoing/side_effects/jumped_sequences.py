@@ -15,7 +15,7 @@ from kvql.result import Notice
 from kvql.values import quote
 from kvql_server.catalog.records import Sequence
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
-from kvql_server.sql.reading.row_keys import key_of
+from kvql_server.sql.scans.row_keys import key_of
 from kvql_server.statements.undoing.catalog.catalogs import Relation
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.values import cells

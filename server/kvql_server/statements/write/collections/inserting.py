@@ -32,7 +32,7 @@ from kvql_server.request.pages import Pages, pages_of
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.planning.assignment_targets import EXPIRES_AT
-from kvql_server.sql.reading.explain import Stage, explained, with_totals
+from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.statements.read import select
 from kvql_server.statements.write.admission import stored
 from kvql_server.statements.write.assignments import end_of, time_of

@@ -14,7 +14,7 @@ from kvql_server.engines.index_entries import END, PART, Found, Search
 from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions import index_terms
 from kvql_server.sql.expressions.library.surprises import AFTER_DIGITS, NUMBER, NUMERIC_STRING, kind_of
-from kvql_server.sql.reading.index_choice import Lookup
+from kvql_server.sql.scans.index_choice import Lookup
 from kvql_server.transaction import Transaction
 
 Find = Callable[[Search], Awaitable[Found | None]]

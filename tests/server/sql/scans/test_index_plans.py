@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 
 import pytest
-from kvql_server.sql.reading import indexed
+from kvql_server.sql.scans import indexed
 from kvql_server.statements.prepared import plan_cache, policy
 
 import kvql

@@ -1,4 +1,5 @@
-"""Sort lists of rows so that other requests can run in between. A row is a tuple: its sort key, and its cells."""
+"""Sort lists of rows incrementally, so that other requests can run in between. A row is a tuple: its sort key, and its
+cells."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Find the conditions that an index ``USING gin`` answers, and the entries to read for them.
+"""Find the conditions that a GIN index can answer, and the entries to read for them.
 
 A search may find too many pairs, because the statement checks its condition again. The binder has converted the
 constants already. If it has left one with several meanings, such as ``'{1}'`` with a number or a string, the search
@@ -32,7 +32,7 @@ from kvql_server.sql.expressions.library.operand_types import of_type
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.trees import walk
 from kvql_server.sql.expressions.typed_tree import TypedNode
-from kvql_server.sql.reading import formulas
+from kvql_server.sql.scans import expression_index_matching
 
 _CHOICES_MAX: Final = 8
 """The number of members of a constant among which the rarest one is sought."""
@@ -63,7 +63,11 @@ def with_members(record: Namespace, where: Condition, usable: Sequence[Index]) -
     """Add the searches that the indexes ``usable`` have for a condition."""
     members: list[Members] = []
     calls = [one for one in where.terms if one.op == pb.OP_CALL and one.node.name in _OPERATORS]
-    indexed = formulas.of_indexes(record, usable, list(walk(calls, bool)), where.rules, has_members) if calls else {}
+    indexed = (
+        expression_index_matching.of_indexes(record, usable, list(walk(calls, bool)), where.rules, has_members)
+        if calls
+        else {}
+    )
     for call in calls:
         operands = _operands(call)
         if operands is None:

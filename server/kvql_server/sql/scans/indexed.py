@@ -11,8 +11,8 @@ from kvql_server.engines.index_entries import AFTER_NULL, PART, Found, Search, t
 from kvql_server.engines.indexes import BUILD_PAIRS
 from kvql_server.sql.expressions.access_path import Path, intersect
 from kvql_server.sql.expressions.index_terms import BOOLEAN, JSON, UNTIL
-from kvql_server.sql.reading import pairs
-from kvql_server.sql.reading.index_choice import FOUND_MAX, Lookup, is_ordered
+from kvql_server.sql.scans import pairs
+from kvql_server.sql.scans.index_choice import FOUND_MAX, Lookup, is_ordered
 from kvql_server.transaction import Transaction
 
 _PAGE: Final = 256

@@ -1,4 +1,5 @@
-"""Find the expressions of indexes, such as ``lower(email)`` or ``value ->> 'email'``, in the condition of a query."""
+"""Match the expressions of indexes, such as ``lower(email)`` or ``value ->> 'email'``, against the condition of a
+query."""
 
 from __future__ import annotations
 
