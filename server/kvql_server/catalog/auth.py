@@ -656,7 +656,7 @@ def lacking(name: str, record: Namespace, user: str, right: int) -> Error:
 
 
 def is_of_catalog(name: str) -> bool:
-    """Return whether a name begins like those of the tables that ``sql.schemas`` computes."""
+    """Return whether a name begins like those of the tables that ``sql.system_catalog`` computes."""
     starts = "pg_", "information_schema.", "sqlite_master", "sqlite_schema"
     return "_" in name and name.lower().startswith(starts) and not name.startswith("pg_temp")
 

@@ -41,7 +41,7 @@ class NamedRelation(Protocol):
 
 
 class LoadedSchema(Protocol):
-    """The catalog as ``sql.schemas`` has read it. The layers below that package only look up relations in it."""
+    """The catalog as ``sql.system_catalog`` has read it. The layers below that package only look up relations in it."""
 
     def relation(self, oid: int) -> NamedRelation | None: ...
 

@@ -334,6 +334,6 @@ class Resolver:
 def _is_in_catalog(name: str) -> bool:
     if not is_of_catalog(name):
         return False
-    from kvql_server.sql.schemas import exists
+    from kvql_server.sql.system_catalog import exists
 
     return exists(name)

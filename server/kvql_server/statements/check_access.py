@@ -20,7 +20,7 @@ from kvql_server.model import validation
 from kvql_server.model.permitted_key_ranges import Keys
 from kvql_server.request.context import SUBQUERIES_MAX, Call
 from kvql_server.request.sequence_aliases import real_name
-from kvql_server.sql import schemas
+from kvql_server.sql import system_catalog
 from kvql_server.sql.planning import table_opening
 from kvql_server.sql.planning.table_opening import queries_of, sources_of
 from kvql_server.statements.admin import roles, sequence_access
@@ -76,8 +76,8 @@ async def check(transaction: Transaction, call: Call) -> Result:
     notices: list[Notice] = []
     for needs in all_needs:  # the list grows
         await call.work.turn()
-        is_listed = needs.is_source and is_of_catalog(needs.namespace) and schemas.exists(needs.namespace)
-        if is_listed and not (await schemas.load(transaction, call)).hides_catalog(needs.namespace):
+        is_listed = needs.is_source and is_of_catalog(needs.namespace) and system_catalog.exists(needs.namespace)
+        if is_listed and not (await system_catalog.load(transaction, call)).hides_catalog(needs.namespace):
             rows.append((True, NAMES[READ], needs.namespace, "everybody may read the catalog"))
             continue
         validation.check_known(needs.namespace)

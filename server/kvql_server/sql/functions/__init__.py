@@ -1,7 +1,7 @@
 """Define the functions of the query language, with a module for each subject. They behave like those of PostgreSQL.
 
 Each function has one record (``expressions.library.functions``), which stands below the code that it names. Some
-operators, such as ``->>``, are functions with that name. The functions that read the catalog are in ``schemas``.
+operators, such as ``->>``, are functions with that name. The functions that read the catalog are in ``system_catalog``.
 
 The time of every function grows at most linearly with the length of its arguments, or is limited. A function that
 would create a text longer than ``lengths.TEXT_BYTES_MAX`` raises error 53400.

@@ -286,11 +286,11 @@ async def _members_hint(transaction: Transaction, call: Call, key: str) -> str |
 
 
 def _schemas(call: Call) -> ModuleType:
-    from kvql_server.sql import schemas
+    from kvql_server.sql import system_catalog
 
     if sql_context(call).makes_function:  # it would keep the rows
         raise Unusual
-    return schemas
+    return system_catalog
 
 
 def _view(record: Namespace, commands: list[pb.SelectCommand], sights: dict[int, Mapping[str, Sight]]) -> View:

@@ -2,7 +2,7 @@
 
 ``statements.admin.tables`` changes the definitions. Its ``directory`` finds them by their content, such as the
 sequences of a table, so that no step decodes the whole catalog. In a folder and in MongoDB, most changes of columns
-write no rows, and ``transaction.converted`` gives older rows today's columns (ADR 53). ``sql.schemas`` computes
+write no rows, and ``transaction.converted`` gives older rows today's columns (ADR 53). ``sql.system_catalog`` computes
 ``pg_catalog`` and ``information_schema`` from the definitions, for ordinary queries. It keeps these rows for each user
 until a fingerprint of the definitions and rights changes. ``sql.ddl_printing`` prints definitions for the rules of
 their reader: for this catalog, DESCRIBE, SHOW CREATE TABLE and copies (ADR 46).

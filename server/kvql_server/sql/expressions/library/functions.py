@@ -54,7 +54,7 @@ MODULES: Final = (
     "functions.sizes",
     "functions.trigrams",
     "functions.history",
-    "schemas.functions",
+    "system_catalog.functions",
 )
 """The modules of ``kvql_server.sql`` that define functions. ``find`` loads them in turn: the usual ones first."""
 

@@ -33,7 +33,7 @@ from kvql_server.transaction import Transaction
 LABELS_MAX: Final = 2_000
 LABEL_BYTES_MAX: Final = 63
 _FIRST_OID: Final = 2_001_000_000
-"""Enums have the OIDs above those that ``sql.schemas`` computes."""
+"""Enums have the OIDs above those that ``sql.system_catalog`` computes."""
 _DUPLICATE: Final = "42710"
 _DO: Final = pb.Alteration
 _BY_OID: Final = Directory(TYPE, lambda _, value: [schemas.decode(value, EnumRecord).oid])

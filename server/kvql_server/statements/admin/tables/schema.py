@@ -218,7 +218,7 @@ def kind_of(record: Namespace) -> str:
 def check_unreserved(name: str) -> None:
     """Raise 42939 for the name of a table of the catalog that would hide the new one."""
     if is_of_catalog(name):
-        from kvql_server.sql.schemas.layouts import LAYOUTS, RESERVED
+        from kvql_server.sql.system_catalog.layouts import LAYOUTS, RESERVED
 
         if name.lower() in RESERVED or ("." in name and name.lower() in LAYOUTS):
             raise errors.error(_RESERVED, f'the name "{name}" is reserved for a system catalog', part=pb.PART_NAMESPACE)

@@ -10,8 +10,8 @@ from kvql.language.full_names import PG_CATALOG
 from kvql.values.sql_types import BY_OID, SQL_TYPES
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.schemas.objects import FIRST_USER, SCHEMAS, Rows, Schema, rows_of
-from kvql_server.sql.schemas.procedures import Procedure
+from kvql_server.sql.system_catalog.objects import FIRST_USER, SCHEMAS, Rows, Schema, rows_of
+from kvql_server.sql.system_catalog.procedures import Procedure
 
 _FIRST_OPERATOR: Final = 9000
 _FIRST_CAST: Final = 10_100

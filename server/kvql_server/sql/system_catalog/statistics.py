@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from kvql_server.sql.schemas.objects import (
+from kvql_server.sql.system_catalog.objects import (
     BUILT_IN,
     MATERIALIZED,
     TABLE,

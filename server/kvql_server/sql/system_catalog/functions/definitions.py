@@ -15,9 +15,9 @@ from kvql_server.request.context import Call
 from kvql_server.sql.ddl_printing.name_qualification import QUALIFIED
 from kvql_server.sql.expressions.library import arrays
 from kvql_server.sql.expressions.library.signatures import ARRAY, BOOLEAN, INTEGER, TEXT, VALUE, Signature
-from kvql_server.sql.schemas.built_in import signatures
-from kvql_server.sql.schemas.functions.base import OBJECT, OID, catalog_help, define_reading, schema_of
-from kvql_server.sql.schemas.functions.names import (
+from kvql_server.sql.system_catalog.built_in import signatures
+from kvql_server.sql.system_catalog.functions.base import OBJECT, OID, catalog_help, define_reading, schema_of
+from kvql_server.sql.system_catalog.functions.names import (
     class_name,
     format_type,
     procedure_name,
@@ -25,8 +25,17 @@ from kvql_server.sql.schemas.functions.names import (
     schema_names,
     type_name,
 )
-from kvql_server.sql.schemas.language import EXTENSION_NAMES
-from kvql_server.sql.schemas.objects import BUILT_IN, DATABASE_OID, INDEX, MATERIALIZED, SEQUENCE, TABLE, VIEW, Relation
+from kvql_server.sql.system_catalog.language import EXTENSION_NAMES
+from kvql_server.sql.system_catalog.objects import (
+    BUILT_IN,
+    DATABASE_OID,
+    INDEX,
+    MATERIALIZED,
+    SEQUENCE,
+    TABLE,
+    VIEW,
+    Relation,
+)
 
 
 def expression(call: Call, text: str, table: int, pretty: bool = False) -> str:

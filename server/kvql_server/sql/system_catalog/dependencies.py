@@ -8,8 +8,8 @@ from typing import Any
 from kvql.language.full_names import PG_CATALOG, own_name, schema_of
 from kvql_server.sql import enum_uses
 from kvql_server.sql.ddl_printing.printing import has_sequence_default
-from kvql_server.sql.schemas.layouts import LAYOUTS
-from kvql_server.sql.schemas.objects import INDEX, Relation, Rows, Schema, identity_of, rows_of, type_of
+from kvql_server.sql.system_catalog.layouts import LAYOUTS
+from kvql_server.sql.system_catalog.objects import INDEX, Relation, Rows, Schema, identity_of, rows_of, type_of
 
 _NORMAL, _AUTOMATIC, _INTERNAL = "n", "a", "i"
 _Object = tuple[str, int, int]

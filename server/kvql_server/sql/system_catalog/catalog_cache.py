@@ -1,4 +1,4 @@
-"""Keep what users see of the catalog until a definition or a right changes.
+"""Cache each user's view of the catalog until a definition or a privilege changes.
 
 No statement invalidates anything. A kept ``Schema`` has a fingerprint of the records from which it was read, so it also
 notices rollbacks, undo, and the commits of other servers and programs.
@@ -17,8 +17,8 @@ from kvql_server.catalog.records import NAMESPACE, ROLE, SCHEMA, SEQUENCES, TYPE
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request.context import Call
-from kvql_server.sql.schemas.objects import Schema
 from kvql_server.sql.session_settings import is_of_dump
+from kvql_server.sql.system_catalog.objects import Schema
 from kvql_server.transaction import Transaction
 
 _KEPT_MAX: Final = 16

@@ -10,8 +10,8 @@ from kvql import errors
 from kvql.values.texts import in_double_quotes
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.library.signatures import NUMBER, TEXT, Signature
-from kvql_server.sql.schemas.functions.base import NAME_MAX, OBJECT, OID, catalog_help, define_reading, schema_of
-from kvql_server.sql.schemas.functions.names import relation_of
+from kvql_server.sql.system_catalog.functions.base import NAME_MAX, OBJECT, OID, catalog_help, define_reading, schema_of
+from kvql_server.sql.system_catalog.functions.names import relation_of
 
 _UNITS: Final = ("bytes", "kB", "MB", "GB", "TB", "PB")
 _SIZE: Final = r"\s*([-+]?(?:\d+(?:\.\d*)?|\.\d+)(?:e[-+]?\d{1,4})?)\s*([a-z]*)\s*"

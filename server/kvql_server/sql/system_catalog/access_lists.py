@@ -11,7 +11,7 @@ from kvql.language.full_names import parts_in
 from kvql.values.texts import in_double_quotes
 from kvql_server.catalog.auth import ADMIN, READ, WRITE
 from kvql_server.sql.functions.texts import quote_ident
-from kvql_server.sql.schemas.objects import Relation, Schema
+from kvql_server.sql.system_catalog.objects import Relation, Schema
 
 PRIVILEGES: Final = {
     "a": "INSERT", "r": "SELECT", "w": "UPDATE", "d": "DELETE", "D": "TRUNCATE", "x": "REFERENCES", "t": "TRIGGER",

@@ -10,9 +10,9 @@ from kvql_server.request.context import Call
 from kvql_server.sql.expressions.library.functions import Help, define_rows
 from kvql_server.sql.expressions.library.signatures import Signature
 from kvql_server.sql.expressions.scope import type_of_field
-from kvql_server.sql.schemas.functions.base import schema_of
-from kvql_server.sql.schemas.layouts import LAYOUTS
-from kvql_server.sql.schemas.objects import ROWS
+from kvql_server.sql.system_catalog.functions.base import schema_of
+from kvql_server.sql.system_catalog.layouts import LAYOUTS
+from kvql_server.sql.system_catalog.objects import ROWS
 
 
 def _define_for(view: str, name: str, without: Sequence[str] = ()) -> None:

@@ -9,7 +9,7 @@ from zlib import crc32
 from kvql.language.full_names import PG_CATALOG
 from kvql.values.sql_types import BY_OID
 from kvql_server.sql.ddl_printing.operator_classes import ANY, DEFAULTS, METHODS, OTHERS, default_class
-from kvql_server.sql.schemas.objects import FIRST_USER, SCHEMAS, Rows, Schema, rows_of, type_of
+from kvql_server.sql.system_catalog.objects import FIRST_USER, SCHEMAS, Rows, Schema, rows_of, type_of
 
 _TYPES: Final = {sql.name: oid for oid, sql in BY_OID.items()} | {"anyarray": 2277, "anyenum": 3500}
 _KNOWN: Final = {

@@ -14,7 +14,7 @@ from kvql.values import Json
 from kvql_server.request import lock_modes as modes
 from kvql_server.request.context import Call
 from kvql_server.request.sessions import OpenSession
-from kvql_server.sql.schemas.objects import DATABASE_OID, Rows, Schema, each_statement, rows_of
+from kvql_server.sql.system_catalog.objects import DATABASE_OID, Rows, Schema, each_statement, rows_of
 from kvql_server.system import audit
 
 _TYPES: Final = {

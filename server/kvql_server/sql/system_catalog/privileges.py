@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from typing import Final
 
 from kvql_server.catalog.auth import ADMIN, READ, WRITE
-from kvql_server.sql.schemas.access_lists import rights_on
-from kvql_server.sql.schemas.layouts import LAYOUTS
-from kvql_server.sql.schemas.objects import DATABASE_OID, INDEX, Relation, Rows, Schema, rows_of
-from kvql_server.sql.schemas.pg_catalog import CLASS, roles_of
-from kvql_server.sql.schemas.standard import names_of, yes_no
+from kvql_server.sql.system_catalog.access_lists import rights_on
+from kvql_server.sql.system_catalog.layouts import LAYOUTS
+from kvql_server.sql.system_catalog.objects import DATABASE_OID, INDEX, Relation, Rows, Schema, rows_of
+from kvql_server.sql.system_catalog.pg_catalog import CLASS, roles_of
+from kvql_server.sql.system_catalog.standard import names_of, yes_no
 
 _OF_COLUMNS: Final = {"SELECT": READ, "INSERT": WRITE, "UPDATE": WRITE, "REFERENCES": ADMIN}
 _OF_TABLES: Final = {**_OF_COLUMNS, "DELETE": WRITE, "TRUNCATE": WRITE, "TRIGGER": ADMIN}

@@ -16,10 +16,10 @@ from kvql_server.request.context import Call
 from kvql_server.sql import type_inference
 from kvql_server.sql.expressions.library.signatures import INTEGER, TEXT, Signature, or_null
 from kvql_server.sql.functions.texts import quote_ident
-from kvql_server.sql.schemas.built_in import PSEUDO_TYPES, UTF8, parameters_of, procedure_names
-from kvql_server.sql.schemas.functions.base import NAME_MAX, OID, catalog_help, define_reading, schema_of
-from kvql_server.sql.schemas.layouts import LAYOUTS
-from kvql_server.sql.schemas.objects import Relation
+from kvql_server.sql.system_catalog.built_in import PSEUDO_TYPES, UTF8, parameters_of, procedure_names
+from kvql_server.sql.system_catalog.functions.base import NAME_MAX, OID, catalog_help, define_reading, schema_of
+from kvql_server.sql.system_catalog.layouts import LAYOUTS
+from kvql_server.sql.system_catalog.objects import Relation
 
 
 def _parts(call: Call, text: str) -> list[str]:

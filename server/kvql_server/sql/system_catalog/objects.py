@@ -39,9 +39,9 @@ from kvql_server.sql.ddl_printing.printing import Printer
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.partial_indexes import column_of
 from kvql_server.sql.operators.shared_catalog_rows import Listing
-from kvql_server.sql.schemas.dump_names import with_free_names
-from kvql_server.sql.schemas.layouts import LAYOUTS, RESERVED
 from kvql_server.sql.session_settings import SessionSettings, settings_of
+from kvql_server.sql.system_catalog.dump_names import with_free_names
+from kvql_server.sql.system_catalog.layouts import LAYOUTS, RESERVED
 from kvql_server.transaction import Transaction
 
 DATABASE_OID: Final = 16384

@@ -11,9 +11,10 @@ from kvql_server.catalog import records
 from kvql_server.catalog.records import ALWAYS, BY_DEFAULT, CHECK, PRIMARY_KEY, Role, User
 from kvql_server.catalog.schemas import OF_CATALOG
 from kvql_server.sql.ddl_printing.printing import has_sequence_default
-from kvql_server.sql.schemas import access_lists, methods
-from kvql_server.sql.schemas.layouts import LAYOUTS
-from kvql_server.sql.schemas.objects import (
+from kvql_server.sql.session_settings import SETTINGS, TIME_LIMITS, spelt
+from kvql_server.sql.system_catalog import access_lists, methods
+from kvql_server.sql.system_catalog.layouts import LAYOUTS
+from kvql_server.sql.system_catalog.objects import (
     MATERIALIZED,
     TABLE,
     VIEW,
@@ -25,7 +26,6 @@ from kvql_server.sql.schemas.objects import (
     rows_of,
     type_of,
 )
-from kvql_server.sql.session_settings import SETTINGS, TIME_LIMITS, spelt
 
 HEAP: Final = 2
 CLASS: Final = LAYOUTS["pg_class"].oid

@@ -13,7 +13,7 @@ from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.signatures import Parameter
-from kvql_server.sql.schemas.objects import Schema
+from kvql_server.sql.system_catalog.objects import Schema
 
 catalog_help: Final = partial(Help, "catalog")
 define_reading: Final = partial(define, takes_call=True, reads_catalog=True, volatility=Volatility.STABLE)

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.sql.schemas.layouts import LAYOUTS
+from kvql_server.sql.system_catalog.layouts import LAYOUTS
 
 import kvql
 from tests.servers import USERS, Server

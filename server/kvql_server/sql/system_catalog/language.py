@@ -14,10 +14,10 @@ from kvql.values import zones
 from kvql_server.catalog.auth import LOCAL_USER
 from kvql_server.model.validation import USER_NAME_LENGTH_MAX
 from kvql_server.request.context import SOURCES_MAX
-from kvql_server.sql.schemas.built_in import signatures
-from kvql_server.sql.schemas.objects import FIRST_USER, SCHEMAS, Rows, Schema, rows_of
-from kvql_server.sql.schemas.procedures import Procedure
-from kvql_server.sql.schemas.standard import names_of, type_columns, yes_no
+from kvql_server.sql.system_catalog.built_in import signatures
+from kvql_server.sql.system_catalog.objects import FIRST_USER, SCHEMAS, Rows, Schema, rows_of
+from kvql_server.sql.system_catalog.procedures import Procedure
+from kvql_server.sql.system_catalog.standard import names_of, type_columns, yes_no
 
 _HOME: Final = SCHEMAS[PG_CATALOG]
 EXTENSION_NAMES: Final = dict(enumerate(EXTENSIONS, 14_000))

@@ -1,7 +1,7 @@
 """Show the catalog as the read-only namespaces of ``pg_catalog``, ``information_schema`` and ``sqlite_master``.
 
-Their rows are computed from the records that a user may read, and kept (``keeping``). The SQL engine does the rest.
-To add a namespace, declare it in ``layouts``. It is empty unless a function with ``rows_of`` fills it.
+Their rows are computed from the records that a user may read, and kept (``catalog_cache``). The SQL engine does the
+rest. To add a namespace, declare it in ``layouts``. It is empty unless a function with ``rows_of`` fills it.
 """
 
 from __future__ import annotations
@@ -14,15 +14,14 @@ from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.operators.shared_catalog_rows import Listing
-from kvql_server.sql.schemas import (
+from kvql_server.sql.system_catalog import (
     activity,
     budgets,
     built_in,
+    catalog_cache,
     dependencies,
     functions,
-    keeping,
     language,
-    listed_calls,
     monitoring,
     operators,
     pg_catalog,
@@ -30,9 +29,10 @@ from kvql_server.sql.schemas import (
     standard,
     statistics,
     user_defined,
+    view_functions,
 )
-from kvql_server.sql.schemas.layouts import LAYOUTS
-from kvql_server.sql.schemas.objects import ROWS, Schema, each_statement
+from kvql_server.sql.system_catalog.layouts import LAYOUTS
+from kvql_server.sql.system_catalog.objects import ROWS, Schema, each_statement
 from kvql_server.transaction import Transaction
 
 _SUBJECTS: Final = (
@@ -41,7 +41,7 @@ _SUBJECTS: Final = (
     dependencies,
     functions,
     language,
-    listed_calls,
+    view_functions,
     monitoring,
     operators,
     pg_catalog,
@@ -60,7 +60,7 @@ async def load(transaction: Transaction, call: Call) -> Schema:
     context = sql_context(call)
     schema = context.schema
     if not isinstance(schema, Schema):
-        schema = context.schema = await keeping.schema_for(transaction, call)
+        schema = context.schema = await catalog_cache.schema_for(transaction, call)
     return schema
 
 

@@ -11,11 +11,11 @@ from kvql.values.sql_types import BY_OID, SQL_TYPES, SqlType
 from kvql_server.catalog.auth import LOCAL_USER
 from kvql_server.catalog.records import COLLATIONS
 from kvql_server.sql.expressions.library import types
-from kvql_server.sql.schemas import methods, pg_catalog, procedures
-from kvql_server.sql.schemas.layouts import LAYOUTS
-from kvql_server.sql.schemas.objects import BUILT_IN, DATABASE_OID, FIRST_USER, OWNER, OWNER_OID, SCHEMAS, Rows
-from kvql_server.sql.schemas.pg_catalog import HEAP
-from kvql_server.sql.schemas.standard import names_of
+from kvql_server.sql.system_catalog import methods, pg_catalog, procedures
+from kvql_server.sql.system_catalog.layouts import LAYOUTS
+from kvql_server.sql.system_catalog.objects import BUILT_IN, DATABASE_OID, FIRST_USER, OWNER, OWNER_OID, SCHEMAS, Rows
+from kvql_server.sql.system_catalog.pg_catalog import HEAP
+from kvql_server.sql.system_catalog.standard import names_of
 
 UTF8: Final = 6
 PSEUDO_TYPES: Final = {

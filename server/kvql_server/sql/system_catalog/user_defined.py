@@ -6,9 +6,9 @@ from kvql.language.full_names import DATABASE, own_name, schema_of
 from kvql.values.enum_types import enum_in
 from kvql.values.sql_types import SQL_TYPES
 from kvql_server.catalog.schemas import CREATE, USAGE, SchemaRecord
-from kvql_server.sql.schemas import access_lists
-from kvql_server.sql.schemas.built_in import type_row
-from kvql_server.sql.schemas.objects import Rows, Schema, rows_of
+from kvql_server.sql.system_catalog import access_lists
+from kvql_server.sql.system_catalog.built_in import type_row
+from kvql_server.sql.system_catalog.objects import Rows, Schema, rows_of
 
 
 def _rights(record: SchemaRecord) -> list[str] | None:

@@ -13,7 +13,7 @@ from kvql_server.catalog.records import CHECK, UNIQUE, Sequence
 from kvql_server.sql.ddl_printing.creation import Creation
 from kvql_server.sql.expressions.decoding import decoded, nodes_with
 from kvql_server.sql.expressions.library import types
-from kvql_server.sql.schemas.objects import (
+from kvql_server.sql.system_catalog.objects import (
     MATERIALIZED,
     TABLE,
     VIEW,

@@ -13,7 +13,7 @@ from kvql.values import to_micros
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.signatures import BOOLEAN, TEXT, TIME, Signature
-from kvql_server.sql.schemas.activity import PortSession, endpoint
+from kvql_server.sql.system_catalog.activity import PortSession, endpoint
 
 _help: Final = partial(Help, "session")
 _define: Final = partial(define, takes_call=True, volatility=Volatility.STABLE)

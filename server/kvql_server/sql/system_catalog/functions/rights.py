@@ -1,4 +1,4 @@
-"""Define the functions that report what a user may do, and which writes a table or view accepts."""
+"""Define the functions that report a user's privileges, and which writes a table or view accepts."""
 
 from __future__ import annotations
 
@@ -19,10 +19,16 @@ from kvql_server.sql.expressions.library.functions import define_rows
 from kvql_server.sql.expressions.library.operand_types import of_type
 from kvql_server.sql.expressions.library.signatures import ARRAY, BOOLEAN, INTEGER, TEXT, Signature
 from kvql_server.sql.functions.texts import quote_ident
-from kvql_server.sql.schemas import access_lists
-from kvql_server.sql.schemas.functions.base import NAME_MAX, OBJECT, OID, catalog_help, define_reading, schema_of
-from kvql_server.sql.schemas.functions.names import read_procedure, read_type, relation_of, schema_names, user_name
-from kvql_server.sql.schemas.objects import DATABASE_OID, SCHEMAS, TABLE, VIEW
+from kvql_server.sql.system_catalog import access_lists
+from kvql_server.sql.system_catalog.functions.base import NAME_MAX, OBJECT, OID, catalog_help, define_reading, schema_of
+from kvql_server.sql.system_catalog.functions.names import (
+    read_procedure,
+    read_type,
+    relation_of,
+    schema_names,
+    user_name,
+)
+from kvql_server.sql.system_catalog.objects import DATABASE_OID, SCHEMAS, TABLE, VIEW
 
 _UPDATE_BIT: Final = 4
 _INSERT_BIT: Final = 8

@@ -4,6 +4,6 @@
 is treated as missing.
 """
 
-from kvql_server.sql.schemas.functions import definitions, names, rights, sessions, sizes
+from kvql_server.sql.system_catalog.functions import definitions, names, rights, sessions, sizes
 
 __all__ = ["definitions", "names", "rights", "sessions", "sizes"]

@@ -8,9 +8,9 @@ from typing import Any
 from kvql.language.functions import Volatility
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.library.signatures import INTEGER, Signature
-from kvql_server.sql.schemas import activity
-from kvql_server.sql.schemas.functions.base import catalog_help, define_reading, schema_of
-from kvql_server.sql.schemas.objects import Schema
+from kvql_server.sql.system_catalog import activity
+from kvql_server.sql.system_catalog.functions.base import catalog_help, define_reading, schema_of
+from kvql_server.sql.system_catalog.objects import Schema
 
 
 def _define_for_session(name: str, result: str, function: Callable[[Call, Schema, int], Any], text: str) -> None:
