@@ -27,7 +27,7 @@ from kvql_server.frontends import local
 from kvql_server.sql.operators import batches, sources
 from kvql_server.sql.operators.columnar import evaluation
 from kvql_server.sql.vectors import concatenation, decoding, dictionary, documents, kinds, numbering, ordering, stored
-from kvql_server.sql.vectors.kernels import choice, numbers, searches
+from kvql_server.sql.vectors.kernels import kernel_selection, numbers, searches
 
 import kvql
 from tests.folders import merge, save
@@ -42,7 +42,7 @@ SMALL: dict[Any, dict[str, Any]] = {
     dictionary: {"STEP": 7},
     numbering: {"_DIRECT_FREE": 64, "_DIRECT_MAX": 512},
     ordering: {"_FEW": 6, "_SAMPLE": 2},
-    choice: {"_SEARCHED_MIN": 10},
+    kernel_selection: {"_SEARCHED_MIN": 10},
     searches: {"_PAGE_TEXTS": 15, "STEP": 7},
     **{module: {"RARE": 8} for module in (kinds, concatenation, numbers)},
 }

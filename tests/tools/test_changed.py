@@ -9,7 +9,7 @@ from tests.checkout import ROOT
 
 
 @pytest.mark.parametrize(("file", "expected"), [
-    ("server/kvql_server/sql/vectors/programs.py", [changed.GOLDEN, "tests/server/sql/vectors"]),
+    ("server/kvql_server/sql/vectors/expression_compiler.py", [changed.GOLDEN, "tests/server/sql/vectors"]),
     ("kvql/parser/build/gone.py", [changed.GOLDEN, "tests/kvql/parser/test_errors.py"]),
     ("shell/kvql_shell/prompt/names.py", [changed.GOLDEN, "tests/shell/prompt"]),
     ("tests/kvql/test_codec.py", ["tests/kvql/test_codec.py"]),

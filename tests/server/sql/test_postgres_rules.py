@@ -10,7 +10,7 @@ from unittest import mock
 
 import pytest
 from kvql_server.executor import step
-from kvql_server.sql.vectors import terms
+from kvql_server.sql.vectors import batch_expressions
 
 import kvql
 from kvql.compiler import compile_statement
@@ -48,7 +48,9 @@ def test_vectors_answer_as_rows(store: TimedStore, zone: str) -> None:
     queries = [text for text in typed.statements() if text.startswith("SELECT")]
     with columns.without():
         expected = {text: outcome(store, text, zone) for text in queries}
-    with mock.patch.object(terms.Run, "__init__", autospec=True, side_effect=terms.Run.__init__) as runs:
+    with mock.patch.object(
+        batch_expressions.Run, "__init__", autospec=True, side_effect=batch_expressions.Run.__init__
+    ) as runs:
         assert {text: outcome(store, text, zone) for text in queries} == expected
     assert runs.call_count > len(queries) / 2
 

@@ -193,7 +193,7 @@ class Aggregate(Operator):
             values = batch[call.arguments[0]]
             accepted = None if call.condition is None else batch[call.condition]
             if batch.is_columnar and isinstance(values, Vector) and accepted is None:
-                from kvql_server.sql.vectors.witnesses import possible_decimals
+                from kvql_server.sql.vectors.notice_sample_rows import possible_decimals
 
                 values = await possible_decimals(values, self.work)
             note_decimals(call.result.divided_in, skipped, values if accepted is None else compress(values, accepted))

@@ -32,7 +32,7 @@ class MixedKeys:
             return
         column = batch[self.slots[side]]
         if batch.is_columnar and isinstance(column, Vector):
-            from kvql_server.sql.vectors.witnesses import kinds_of
+            from kvql_server.sql.vectors.notice_sample_rows import kinds_of
 
             found = await kinds_of(column, wanted, self._context.work)
         else:

@@ -1,7 +1,8 @@
 """Compute with whole columns of values, in numpy arrays.
 
-``kinds`` and ``dictionary`` hold values, ``documents`` reads them from pairs, ``concatenation`` joins them. ``terms``
-computes expressions, with the ``kernels``. ``numbering`` and ``ordering`` find equal values and sort them.
+``kinds`` and ``dictionary`` hold values, ``documents`` reads them from pairs, ``concatenation`` joins them.
+``batch_expressions`` computes expressions, with the ``kernels``. ``numbering`` and ``ordering`` find equal values and
+sort them.
 
 A result is always that of the code for single rows, in ``expressions``. Where arrays cannot give it, this code is
 called for just these rows. All modules but ``base`` import numpy, so import them only for large scans.
@@ -15,8 +16,8 @@ A scan of 10,000 pairs reads columns (ADR 30), and so does one of 750 when it is
 2. ``engines.column_cache.frame`` gives each changed pair a new row, and lists the rows of the snapshot in the order of
    their keys. They pass through the operators in batches of about 32,000. If the pairs are in layers, ``stored_frame``
    numbers their newest rows.
-3. ``vectors.terms`` computes WHERE, node by node. ``vectors.documents`` decodes a field when it is first needed, and
-   keeps it as a column. ``vectors.stored`` reads it from the columns in the layers instead (ADR 43).
+3. ``vectors.batch_expressions`` computes WHERE, node by node. ``vectors.documents`` decodes a field when it is first
+   needed, and keeps it as a column. ``vectors.stored`` reads it from the columns in the layers instead (ADR 43).
 4. The rows that cause an error or a notice go to the code for single rows (``operators.evaluation``), and their results
    are merged.
 5. ``operators.columnar`` numbers the groups, and counts. An operator that would exceed ``spill_bytes`` uses a temporary

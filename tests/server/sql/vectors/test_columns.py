@@ -24,7 +24,7 @@ from kvql_server.executor import Lane, Pages, step
 from kvql_server.request.scheduler import Scheduler
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.operators import batches
-from kvql_server.sql.vectors import by_rows, documents, kinds, numbering, ordering, terms
+from kvql_server.sql.vectors import batch_expressions, by_rows, documents, kinds, numbering, ordering
 from kvql_server.sql.vectors.kernels import comparisons, numbers
 from kvql_server.sql.vectors.kernels.numbers import weights_of
 from kvql_server.sql.vectors.kinds import NUMBER, Typed
@@ -81,7 +81,7 @@ FAULTS = {
     "round to the floor": (numbers, "_ROUNDINGS", {**numbers._ROUNDINGS, "round": numbers._ROUNDINGS["floor"]}),
     "< as <=": (comparisons, "TESTS", {**comparisons.TESTS, pb.OP_LT: comparisons.TESTS[pb.OP_LE]}),
     "odd values as NULL": (kinds.Typed, "odd_rows", None),
-    "no notices": (terms.Field, "_witness", lambda *_: None),
+    "no notices": (batch_expressions.Field, "_witness", lambda *_: None),
     "DESC as ASC": (ordering, "_reversed", lambda digit, rows: digit(rows)),
     "all values as one": (numbering, "exact_tokens", lambda vector: (0, [0])),
     "writes unseen": (frame_module.Frame, "note", lambda *_: None),

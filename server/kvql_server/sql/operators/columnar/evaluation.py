@@ -16,12 +16,12 @@ from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.batches import Batch
+from kvql_server.sql.vectors.batch_expressions import Run, Term
 from kvql_server.sql.vectors.by_rows import Spent, TooLong
 from kvql_server.sql.vectors.concatenation import patched
 from kvql_server.sql.vectors.dictionary import TRUE, exact
 from kvql_server.sql.vectors.documents import encoded, plain
-from kvql_server.sql.vectors.programs import Program
-from kvql_server.sql.vectors.terms import Run, Term
+from kvql_server.sql.vectors.expression_compiler import Program
 
 
 def count(mask: Array) -> int:

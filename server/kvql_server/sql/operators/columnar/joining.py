@@ -25,7 +25,7 @@ from kvql_server.sql.vectors.concatenation import GrowingVector, patched
 from kvql_server.sql.vectors.dictionary import Dictionary
 from kvql_server.sql.vectors.documents import Documents, Path
 from kvql_server.sql.vectors.kernels.arrays import extents, ranges
-from kvql_server.sql.vectors.kernels.choice import as_times
+from kvql_server.sql.vectors.kernels.kernel_selection import as_times
 from kvql_server.sql.vectors.kinds import NUMBER, Coded, Plain, Typed, nulls_of, spread, vector_of
 from kvql_server.sql.vectors.numbering import Keys, different, heavy
 from kvql_server.sql.vectors.ordering import Key, order_of

@@ -29,8 +29,8 @@ from kvql_server.sql.vectors import documents
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.dictionary import TRUE
 from kvql_server.sql.vectors.kernels import numbers
-from kvql_server.sql.vectors.kernels.choice import as_times
 from kvql_server.sql.vectors.kernels.comparisons import truth_of
+from kvql_server.sql.vectors.kernels.kernel_selection import as_times
 from kvql_server.sql.vectors.kinds import (
     FIRST_TIME,
     FLOAT,

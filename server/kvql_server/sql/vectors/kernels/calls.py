@@ -20,8 +20,8 @@ from kvql_server.sql.vectors.concatenation import chosen
 from kvql_server.sql.vectors.dictionary import TRUE
 from kvql_server.sql.vectors.documents import Documents
 from kvql_server.sql.vectors.kernels import Answer, Kernel, arrays, numbers, powers, times
-from kvql_server.sql.vectors.kernels.choice import DATE_OF, as_times, domain_of, met, pure, timed
 from kvql_server.sql.vectors.kernels.comparisons import compared
+from kvql_server.sql.vectors.kernels.kernel_selection import DATE_OF, as_times, domain_of, met, pure, timed
 from kvql_server.sql.vectors.kinds import FLOAT, NUMBER, Coded, Mask, Typed, either, nulls_of
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ Period: TypeAlias = Callable[[Sequence[Any]], tuple[int, int] | None]
 
 
 class Reads(Enum):
-    """The part of a document that a function needs. ``programs`` reads it without decoding all of it."""
+    """The part of a document that a function needs. ``expression_compiler`` reads it without decoding all of it."""
 
     PATH = auto()
     TEXT_AT_PATH = auto()

@@ -34,7 +34,7 @@ from kvql_server.sql.vectors.documents import Documents, Objects, Path, Source, 
 from kvql_server.sql.vectors.kernels import Kernel
 from kvql_server.sql.vectors.kernels.comparisons import truth_of
 from kvql_server.sql.vectors.kinds import Coded, Mask, Plain, Typed, either, nulls_of, some, spread, truths
-from kvql_server.sql.vectors.witnesses import ComparisonWitness, DivisionWitness
+from kvql_server.sql.vectors.notice_sample_rows import ComparisonWitness, DivisionWitness
 
 Value: TypeAlias = Plain | Documents
 

@@ -1,4 +1,4 @@
-"""Turn the tree of an expression into terms."""
+"""Compile an expression tree into vectorized nodes (*terms*)."""
 
 from __future__ import annotations
 
@@ -27,12 +27,7 @@ from kvql_server.sql.expressions.runtime import ttl_of
 from kvql_server.sql.expressions.scope import FIELDS, type_of_field
 from kvql_server.sql.expressions.trees import VOLATILE, Node, Reference
 from kvql_server.sql.expressions.typed_tree import Bindings
-from kvql_server.sql.vectors.by_rows import ByRows, Make, Spent, operands, scratch
-from kvql_server.sql.vectors.dictionary import exact
-from kvql_server.sql.vectors.kernels import Kernel, calls, choice, jsons
-from kvql_server.sql.vectors.kernels.calls import Reads
-from kvql_server.sql.vectors.kernels.searches import SEARCHES
-from kvql_server.sql.vectors.terms import (
+from kvql_server.sql.vectors.batch_expressions import (
     Along,
     Call,
     Choice,
@@ -49,7 +44,12 @@ from kvql_server.sql.vectors.terms import (
     Opaque,
     Term,
 )
-from kvql_server.sql.vectors.witnesses import ComparisonWitness, DivisionWitness
+from kvql_server.sql.vectors.by_rows import ByRows, Make, Spent, operands, scratch
+from kvql_server.sql.vectors.dictionary import exact
+from kvql_server.sql.vectors.kernels import Kernel, calls, jsons, kernel_selection
+from kvql_server.sql.vectors.kernels.calls import Reads
+from kvql_server.sql.vectors.kernels.searches import SEARCHES
+from kvql_server.sql.vectors.notice_sample_rows import ComparisonWitness, DivisionWitness
 
 DEPTH_MAX: Final = 50
 """The depth from which a part of an expression is left to the code for single rows. Terms call each other."""
@@ -88,7 +88,11 @@ class Program:
             return branches.widened(builder, given[0], target)
 
         return self._call(
-            f"::{target.name.lower()}", ("widened", target), [(term, Item(""))], widened, choice.of_widening(target)
+            f"::{target.name.lower()}",
+            ("widened", target),
+            [(term, Item(""))],
+            widened,
+            kernel_selection.of_widening(target),
         )
 
     def _term(self, node: Node, depth: int, *, is_test: bool) -> Term:
@@ -213,7 +217,7 @@ class Program:
         kernel = (
             None
             if casts.normal_when_read(found.type.declared, self._rules)
-            else choice.of_cast(sql_types.named(declared.type))
+            else kernel_selection.of_cast(sql_types.named(declared.type))
         )
         return self._call(declared.type, ("declared", declared.type), [operand], converted, kernel)
 
@@ -273,7 +277,7 @@ class Program:
             show,
             [operand],
             lambda builder, given: _text(builder, given[0], show),
-            choice.of_cast(sql_types.named("text")),
+            kernel_selection.of_cast(sql_types.named("text")),
         )
 
     def _choice(self, node: Node, below: Callable[..., Term]) -> Term:
@@ -308,7 +312,7 @@ class Program:
                 return Fixed(checked[at].value)
             if checked[at] is items[at]:
                 return below(nodes[at])
-            kernel = choice.of_alternative(keeps_numbers=checked[at] is counted[at])
+            kernel = kernel_selection.of_alternative(keeps_numbers=checked[at] is counted[at])
             return self._call("an alternative", None, [(below(nodes[at]), plain[at])], partial(prepared, at), kernel)
 
         return list(map(term, range(len(nodes))))
@@ -330,9 +334,9 @@ class Program:
 
             both = [(below(child), self._items[child]) for child in inner.children]
             divided = [item for _, item in both]
-            quotient = choice.of_rounded_quotient(rounding)
+            quotient = kernel_selection.of_rounded_quotient(rounding)
             if untyped.divides_as_decimals(divided):
-                quotient = choice.with_decimal_operand(quotient)
+                quotient = kernel_selection.with_decimal_operand(quotient)
             call = self._call(node.name, what, [*both, *rest], rounded, quotient)
             return call.watch(self._witness(inner, divided, {}))
         if node in self._casts and inner.op == pb.OP_CALL and (field := self._field(inner, below)) is not None:
@@ -342,7 +346,7 @@ class Program:
                 return builder.applied(node, [_text(builder, given[0], show), *given[1:]])
 
             operand = field, Item("", type=FIELD_TYPE)
-            of_cast = choice.of_shown_cast(self._casts[node].target)
+            of_cast = kernel_selection.of_shown_cast(self._casts[node].target)
             return self._call(f"::{node.name}", (*what, show), [operand, *rest], cast, of_cast)
         return None
 
@@ -352,19 +356,19 @@ class Program:
         kernel: Kernel | None = None
         cast = self._casts.get(node)
         if cast is not None:
-            kernel = choice.of_cast(cast.target)
+            kernel = kernel_selection.of_cast(cast.target)
         elif constants is not None and step.op == pb.OP_ANY:
-            kernel = choice.of_quantifier(step, constants, self._work, is_key=items[0].names_key)
+            kernel = kernel_selection.of_quantifier(step, constants, self._work, is_key=items[0].names_key)
         elif constants is not None and step.op == pb.OP_CALL:
             kernel = _kernel_of(node).make(name, constants)
         elif constants is not None and not (step.op in SEARCHES and self._spent.only_own_rows):
-            kernel = choice.of_operator(step, constants, len(items), self._work)
+            kernel = kernel_selection.of_operator(step, constants, len(items), self._work)
         if kernel is not None and constants is not None:
             kernel = _doubting(kernel, node, items, constants, self._rules.dialect)
         if kernel is not None and cast is not None and self._keeps_null(items[0]):
             kernel = jsons.of_numbers(kernel)
         if kernel is not None and step.op == pb.OP_DIVIDE and untyped.divides_as_decimals(items):
-            kernel = choice.with_decimal_operand(kernel)
+            kernel = kernel_selection.with_decimal_operand(kernel)
         shown = (
             f"::{sql_types.shown(name)}" if cast is not None else name or _NAMES.get(step.op) or pb.Op.Name(step.op)[3:]
         )
@@ -421,7 +425,7 @@ class Program:
         return {at: item.known.peek() for at, item in enumerate(items) if item.known is not None}
 
 
-_MEETING: Final = choice.COMPARING | {pb.OP_ANY}
+_MEETING: Final = kernel_selection.COMPARING | {pb.OP_ANY}
 
 
 def _kernel_of(node: Node) -> calls.CallKernel:
@@ -434,7 +438,7 @@ def _doubting(kernel: Kernel, node: Node, items: Sequence[Item], constants: dict
     subject = next((at for at, item in enumerate(items) if not item.is_constant), 0)
     others = [column for item in items[subject + 1 :] if not item.is_constant for column in item.rows or [item]]
     if op in _MEETING and doubts.compares_computed_texts([items[subject], *others], dialect):
-        kernel = choice.doubting_computed(kernel)
+        kernel = kernel_selection.doubting_computed(kernel)
     if (op not in _MEETING and not _kernel_of(node).tests_equality) or not doubts.may_be_date(items[subject], dialect):
         return kernel
     values = constants.get(1, ()) if op == pb.OP_ANY else constants.values()
@@ -450,9 +454,11 @@ def _doubting(kernel: Kernel, node: Node, items: Sequence[Item], constants: dict
         is_time = type_mismatch_detection.has_time if own == pb.OP_EQ else type_mismatch_detection.has_bound
         tests = [(MIRRORED[own] if subject else own, str(one)) for one in values if is_time(one)]
     if tests and items[subject].type.times is None:  # a file's times are converted, and so are their constants
-        kernel = choice.doubting_spellings(kernel, subject, tests)
+        kernel = kernel_selection.doubting_spellings(kernel, subject, tests)
     in_iso = [test for test in tests if type_mismatch_detection.time_of(test[1])]
-    return choice.doubting(kernel, subject, in_iso) if in_iso and doubts.may_be_time(items[subject]) else kernel
+    return (
+        kernel_selection.doubting(kernel, subject, in_iso) if in_iso and doubts.may_be_time(items[subject]) else kernel
+    )
 
 
 def _applied(node: Node, builder: Builder, given: list[Item]) -> Item:
