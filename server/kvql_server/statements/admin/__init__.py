@@ -1,6 +1,6 @@
 """Statements about namespaces, indexes, users, roles and rights.
 
-``statements.admin.tables`` changes the definitions. Its ``directory`` finds them by their content, such as the
+``statements.admin.tables`` changes the definitions. Its ``catalog_lookup`` finds them by their content, such as the
 sequences of a table, so that no step decodes the whole catalog. In a folder and in MongoDB, most changes of columns
 write no rows, and ``transaction.converted`` gives older rows today's columns (ADR 53). ``sql.system_catalog`` computes
 ``pg_catalog`` and ``information_schema`` from the definitions, for ordinary queries. It keeps these rows for each user

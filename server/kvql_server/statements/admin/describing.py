@@ -32,7 +32,7 @@ from kvql_server.sql.ddl_printing.dialect_preserving_script import ExactScript
 from kvql_server.sql.ddl_printing.printing import Printer, dialect_of_view, spelt_type, with_tuning
 from kvql_server.sql.ddl_printing.statements_for_copy import Parts
 from kvql_server.sql.history import history_capacity, retention
-from kvql_server.statements.admin import sample
+from kvql_server.statements.admin import field_sampling
 from kvql_server.statements.admin.tables import constraints, sequences
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.transaction import Transaction
@@ -123,7 +123,7 @@ async def describe(transaction: Transaction, call: Call) -> Result:
         rows += _as_declared(name, record, tables)
     if record.view is None:
         rows += [("setting", option, display_option(option, value)) for option, value in sorted(record.options.items())]
-        rows += await sample.contents(transaction, call, name)
+        rows += await field_sampling.contents(transaction, call, name)
         rows += _cache(transaction, call, name)
         if record.has_collections and await _sees_collections(transaction, call, name):
             rows.append(("collections", None, f"FROM {members_of(ast.Name(name))}"))

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from kvql_server.engines.disk.os_files import OsFile
-from kvql_server.statements.admin.sample import BYTES_MAX, FIELDS_MAX, PAIRS_MAX, described
+from kvql_server.statements.admin.field_sampling import BYTES_MAX, FIELDS_MAX, PAIRS_MAX, described
 
 import kvql
 
@@ -135,7 +135,7 @@ def test_describe_reads_few_blocks_from_all_parts(tmp_path, monkeypatch):
 
 
 def test_describe_and_export_skip_blocks_whose_rows_are_deleted(tmp_path, monkeypatch):
-    monkeypatch.setattr("kvql_server.statements.admin.sample.SCANNED_MAX", 100)
+    monkeypatch.setattr("kvql_server.statements.admin.field_sampling.SCANNED_MAX", 100)
     with kvql.connect(tmp_path / "store", autocommit=True) as con:
         value = "json_build_object('text', repeat('x', 2000))"
         con.execute(f"INSERT INTO docs SELECT lpad(n::text, 4, '0'), {value} FROM generate_series(1, 2000) n")

@@ -6,7 +6,7 @@ import pytest
 from kvql_server.catalog import records
 from kvql_server.engines import definitions
 from kvql_server.engines.hashtable import history
-from kvql_server.statements.admin.tables import directory, many_columns, schema
+from kvql_server.statements.admin.tables import batched_column_changes, catalog_lookup, schema
 
 import kvql
 from tests.repetitions import enough
@@ -101,7 +101,7 @@ def test_tables_that_are_purged_together_all_leave_the_files(tmp_path):
 
 @pytest.mark.parametrize("scanned_max", [-1, 64])
 def test_a_sequence_is_found_after_a_rollback_and_after_the_commit_of_another(monkeypatch, tmp_path, scanned_max):
-    monkeypatch.setattr(directory, "SCANNED_MAX", scanned_max)
+    monkeypatch.setattr(catalog_lookup, "SCANNED_MAX", scanned_max)
     with kvql.connect(tmp_path, autocommit=True) as one, kvql.connect(tmp_path, autocommit=True) as other:
         one.executescript("CREATE TABLE a (id serial); CREATE TABLE b (id serial); DROP TABLE b")
         one.executescript("BEGIN; SAVEPOINT s; ALTER SEQUENCE a_id_seq OWNED BY NONE; ALTER TABLE a RENAME TO c")
@@ -143,7 +143,7 @@ def test_a_series_of_actions_has_the_result_of_single_ones(monkeypatch, seed):
     actions += [rng.choice(_ADDED).format(n) for n in rng.sample(range(9, 18), 3)]
     statement = "ALTER TABLE t " + ", ".join(actions)
     expected = _after(statement)
-    monkeypatch.setattr(many_columns, "MANY", 1)
+    monkeypatch.setattr(batched_column_changes, "MANY", 1)
     assert _after(statement) == expected, statement
 
 
@@ -157,9 +157,9 @@ def test_a_series_of_actions_has_the_result_of_single_ones(monkeypatch, seed):
     ],
 )
 def test_adds_and_drops_in_turn_have_the_result_of_single_ones(monkeypatch, actions):
-    monkeypatch.setattr(many_columns, "MANY", 100)
+    monkeypatch.setattr(batched_column_changes, "MANY", 100)
     expected = _after(f"ALTER TABLE t {actions}")
-    monkeypatch.setattr(many_columns, "MANY", 1)
+    monkeypatch.setattr(batched_column_changes, "MANY", 1)
     assert _after(f"ALTER TABLE t {actions}") == expected
 
 
@@ -184,7 +184,7 @@ def test_views_follow_a_series_of_drops_as_they_follow_single_ones(monkeypatch, 
             return seen
 
     expected = after()
-    monkeypatch.setattr(many_columns, "MANY", 1)
+    monkeypatch.setattr(batched_column_changes, "MANY", 1)
     assert after() == expected
 
 

@@ -24,9 +24,9 @@ from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.sql import enum_uses
 from kvql_server.statements import formats
-from kvql_server.statements.admin.schemas import labels, owning
+from kvql_server.statements.admin.schemas import enum_label_renaming, owning
 from kvql_server.statements.admin.tables import column_changes, columns, constraints, views
-from kvql_server.statements.admin.tables.directory import Directory
+from kvql_server.statements.admin.tables.catalog_lookup import Directory
 from kvql_server.statements.admin.tables.schema import Schema, new_name, token
 from kvql_server.transaction import Transaction
 
@@ -123,7 +123,7 @@ async def alter(changes: Schema, name: str, action: pb.Alteration) -> None:
         case _DO.RENAME_VALUE, [old, new]:
             at = _position(record, old)
             own[at] = own[at][0], new
-            await _store(changes, name, record.with_labels(own), labels.Renaming(record.oid, {old: new}))
+            await _store(changes, name, record.with_labels(own), enum_label_renaming.Renaming(record.oid, {old: new}))
         case _:
             raise errors.error(errors.INVALID, "unrecognized ALTER TYPE action")
 
@@ -146,7 +146,9 @@ async def users(changes: Schema, oid: int) -> dict[str, EnumType]:
     return found
 
 
-async def _store(changes: Schema, name: str, record: EnumRecord, renaming: labels.Renaming | None = None) -> None:
+async def _store(
+    changes: Schema, name: str, record: EnumRecord, renaming: enum_label_renaming.Renaming | None = None
+) -> None:
     _checked(record.labels)
     schemas.put(changes.transaction, name, record)
     for table, copy in (await users(changes, record.oid)).items():
@@ -156,7 +158,7 @@ async def _store(changes: Schema, name: str, record: EnumRecord, renaming: label
             changes.put(table, await renaming.in_definition(changes, table))
         await replace_copy(changes, table, copy, record.named(name))
         if renaming is not None and await renaming.in_rows(changes, table):
-            numbers = [one.number for one in labels.columns_with(before, record.oid)]
+            numbers = [one.number for one in enum_label_renaming.columns_with(before, record.oid)]
             await column_changes.follow(changes, table, before.fields, numbers, computed=numbers)
 
 
@@ -165,7 +167,7 @@ async def replace_copy(changes: Schema, table: str, old: EnumType, new: EnumType
     record = enum_uses.with_enum(await changes.get(table), old, new)
     changes.put(table, record)
     indexes = [one for one in record.indexes if new.oid in enum_uses.of_formulas(enum_uses.formulas_of(one))]
-    for field in labels.columns_with(record, new.oid):
+    for field in enum_label_renaming.columns_with(record, new.oid):
         indexes += columns.indexes_on(table, record, field.name)
     changes.transaction.open(table, record.storage_of(table), None, record.conversion)
     await columns.build_again(changes, table, {index: index for index in indexes})

@@ -8,7 +8,7 @@ from kvql.result import Notice
 from kvql_server.catalog import schemas
 from kvql_server.catalog.schemas import SchemaRecord
 from kvql_server.sql import enum_uses
-from kvql_server.statements.admin.schemas import enums, labels, statements
+from kvql_server.statements.admin.schemas import enum_label_renaming, enums, statements
 from kvql_server.statements.admin.tables.schema import Schema
 
 
@@ -40,6 +40,6 @@ async def ensure_enums(changes: Schema, table: str) -> None:
             await enums.replace_copy(changes, table, copy, record.named(name))
         if not set(copy.labels) <= set(record.labels):
             await changes.own(table)
-            if (label := await labels.lacking(changes, table, record.named(name))) is not None:
+            if (label := await enum_label_renaming.lacking(changes, table, record.named(name))) is not None:
                 message = f'table {table} uses the label "{label}", which is missing from type {name}'
                 raise errors.error(errors.NOT_READY, message, hint="add it with ALTER TYPE … ADD VALUE")

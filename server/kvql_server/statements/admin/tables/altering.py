@@ -31,12 +31,12 @@ from kvql_server.request.context import Call
 from kvql_server.request.sequence_aliases import real_name
 from kvql_server.statements.admin import roles
 from kvql_server.statements.admin.tables import (
+    batched_column_changes,
     columns,
     constraints,
     fields,
-    many_columns,
     retyping,
-    rows,
+    row_rewrites,
     sequences,
     tuning,
     views,
@@ -87,15 +87,15 @@ async def alter(transaction: Transaction, call: Call) -> Result:
         name = await real_name(transaction, call, name)
     kind = await schema.kind_of(name, command.kind, if_exists=command.if_exists, is_loose=True)
     steps = retyping.in_order(command.actions, schema.dialect) if kind else []
-    if kind == TABLE and len(steps) > many_columns.MANY:
-        steps = many_columns.drops_first(steps, len((await schema.own(name)).fields))
+    if kind == TABLE and len(steps) > batched_column_changes.MANY:
+        steps = batched_column_changes.drops_first(steps, len((await schema.own(name)).fields))
     firsts = [actions[0] for actions in steps]
     done = 0
     for at, actions in enumerate(steps):
         await call.work.turn()
         action = actions[0]
         if at >= done and kind == TABLE:
-            done = at + await many_columns.carry_out(schema, name, firsts[at:])
+            done = at + await batched_column_changes.carry_out(schema, name, firsts[at:])
         if at < done:
             added += action.constraints
             continue
@@ -193,7 +193,7 @@ async def _of_column(schema: Schema, table: str, field: Field, action: pb.Altera
         case _DO.RENAME_COLUMN:
             await columns.rename(schema, table, field.name, action.new_name)
         case _DO.SET_NOT_NULL:
-            await rows.require(schema, table, field.name)
+            await row_rewrites.require(schema, table, field.name)
         case _DO.DROP_NOT_NULL:
             _check_plain(table, replace(field, generated=""))
             if (key := (await schema.get(table)).primary_key) is not None and field.name in key.columns:

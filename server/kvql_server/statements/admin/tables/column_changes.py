@@ -21,7 +21,7 @@ from kvql_server.engines.row_layouts import Mapping
 from kvql_server.sql.expressions.index_terms import reads_whole_row
 from kvql_server.sql.history import retention
 from kvql_server.statements import formats
-from kvql_server.statements.admin.tables import rows
+from kvql_server.statements.admin.tables import row_rewrites
 from kvql_server.statements.admin.tables.schema import Schema
 
 
@@ -57,7 +57,9 @@ async def apply(schema: Schema, table: str, changes: Sequence[ColumnChange]) -> 
     if keeps_rows:
         await _convert_own_rows(schema, table, mapping)
     elif mapping.changes_rows:
-        await rows.rewrite(schema, table, lambda key, entry, _: rows.members_of(mapping.convert(entry.value).text))
+        await row_rewrites.rewrite(
+            schema, table, lambda key, entry, _: row_rewrites.members_of(mapping.convert(entry.value).text)
+        )
     if schema.call.request.mode == pb.MODE_DRY_RUN and not schema.call.request.HasField("restore_revision"):
         return  # its result shows the old rows with the old columns
     lost = RESERVED.intersection([change.before.name.lower() for change in changes if change.before])

@@ -28,7 +28,15 @@ from kvql_server.sql.expressions.decoding import decoded
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.statements import formats
-from kvql_server.statements.admin.tables import column_changes, constraints, fields, formulas, rows, sequences, views
+from kvql_server.statements.admin.tables import (
+    column_changes,
+    constraints,
+    fields,
+    formulas,
+    row_rewrites,
+    sequences,
+    views,
+)
 from kvql_server.statements.admin.tables.schema import (
     INVALID_DEFINITION,
     TABLE,
@@ -84,7 +92,7 @@ async def _constant(schema: Schema, table: str, field: Field) -> str:
     row = formats.check_row(schema.call.engine, [field], Json.dump({field.name: piece}))
     if narrow := narrow_columns(table, (field,), schema.dialect):  # the rows may get this value without being written
         narrow.report((row,), (), schema.notices)
-    text = bytes(rows.member(piece)).decode()
+    text = bytes(row_rewrites.member(piece)).decode()
     return text if piece is not None and len(text) <= _FILL_LENGTH_MAX else ""
 
 
@@ -104,7 +112,7 @@ async def _fill(schema: Schema, table: str, field: Field) -> None:
         default = partial(declared.default_of, field, transaction.time, schema.zone)
         await set_all(schema, table, [Computed(field, lambda *_: default(), costs([decoded(field.default)]))])
     else:
-        raise rows.has_nulls(table, field.name)
+        raise row_rewrites.has_nulls(table, field.name)
 
 
 class Computed(NamedTuple):
@@ -126,11 +134,11 @@ async def set_all(schema: Schema, table: str, columns: Sequence[Computed]) -> bo
     """Compute some columns for all rows, each from the old row. Return whether any row has changed."""
     record = await schema.get(table)
 
-    def change(key: str, entry: Entry, members: rows.Members) -> rows.Members:
+    def change(key: str, entry: Entry, members: row_rewrites.Members) -> row_rewrites.Members:
         for field, member, _ in columns:
             piece = member(key, entry)
             if piece is not None or field.name in members:
-                members[field.name] = rows.member(piece)
+                members[field.name] = row_rewrites.member(piece)
         return members
 
     key = record.primary_key if record.keyed else None
@@ -138,7 +146,9 @@ async def set_all(schema: Schema, table: str, columns: Sequence[Computed]) -> bo
     is_checked = not any(index.unique for one in columns for index in indexes_on(table, record, one.field.name))
     steps = sum(one.cost for one in columns)
     names = {one.field.name for one in columns}
-    return await rows.rewrite(schema, table, change, assigned=names, steps=steps, moves=moves, is_checked=is_checked)
+    return await row_rewrites.rewrite(
+        schema, table, change, assigned=names, steps=steps, moves=moves, is_checked=is_checked
+    )
 
 
 def indexes_on(table: str, record: Namespace, column: str) -> list[Index]:

@@ -32,7 +32,7 @@ from kvql_server.catalog.records import (
 from kvql_server.request.key_rule import KEYS, TEXT
 from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.library.operand_coercion import NUMBERS
-from kvql_server.statements.admin.tables import formulas, rows
+from kvql_server.statements.admin.tables import formulas, row_rewrites
 from kvql_server.statements.admin.tables.schema import (
     INDEX,
     INVALID_DEFINITION,
@@ -189,7 +189,7 @@ def _why_no_key(index: Index) -> str:
 
 async def _add(schema: Schema, table: str, new: Constraint, like: Index | None = None) -> None:
     """Add a constraint. Its index keeps the clauses of the one that it is ``like``."""
-    record, is_empty = await schema.get(table), await rows.is_empty(schema, table)
+    record, is_empty = await schema.get(table), await row_rewrites.is_empty(schema, table)
     indexes = record.indexes
     if new.kind != CHECK:
         paths = tuple([(column,) for column in new.columns])
@@ -211,7 +211,7 @@ async def _add(schema: Schema, table: str, new: Constraint, like: Index | None =
             await validate(schema, table, new)
     if new.kind == PRIMARY_KEY:
         for column in new.columns:
-            await rows.require(schema, table, column)
+            await row_rewrites.require(schema, table, column)
         if is_empty:
             is_new = record.since >= schema.transaction.revision
             after = 0 if is_new else schema.transaction.revision
@@ -265,7 +265,7 @@ async def link(schema: Schema, table: str, key: Constraint) -> None:
     if len(key.parent_columns) != len(key.columns):
         raise errors.error(_INVALID_KEY, "number of referencing and referenced columns for foreign key disagree")
     await check_types(schema, table, key)
-    if not parent.children and (EXPIRING & parent.options.keys() or await rows.expire(schema, key.parent)):
+    if not parent.children and (EXPIRING & parent.options.keys() or await row_rewrites.expire(schema, key.parent)):
         message = f'a foreign key cannot reference table "{key.parent}", because its rows expire'
         option = EVICT if EVICT in parent.options else "default_ttl"
         raise errors.error(

@@ -28,7 +28,7 @@ from kvql_server.sql.planning.table_opening import STAR
 from kvql_server.statements import formats
 from kvql_server.statements.admin import options
 from kvql_server.statements.admin.tables import fields, views
-from kvql_server.statements.admin.tables.rows import members_of
+from kvql_server.statements.admin.tables.row_rewrites import members_of
 from kvql_server.statements.admin.tables.schema import MATERIALIZED, VIEW, WRONG_STATE, Schema, token, wrong_kind
 from kvql_server.statements.write import insert
 from kvql_server.statements.write.applying import Applier

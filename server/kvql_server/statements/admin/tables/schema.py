@@ -25,7 +25,7 @@ from kvql_server.model import common_errors
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.statements import formats
-from kvql_server.statements.admin.tables.directory import Directory
+from kvql_server.statements.admin.tables.catalog_lookup import Directory
 from kvql_server.transaction import Transaction
 
 TABLE, VIEW, SEQUENCE, INDEX = "TABLE", "VIEW", "SEQUENCE", "INDEX"

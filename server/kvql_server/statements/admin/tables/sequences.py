@@ -19,7 +19,7 @@ from kvql_server.request.sequence_aliases import real_name
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.trees import without_casts
 from kvql_server.statements import formats
-from kvql_server.statements.admin.tables.directory import Directory
+from kvql_server.statements.admin.tables.catalog_lookup import Directory
 from kvql_server.statements.admin.tables.schema import SEQUENCE, Schema, beside, field_of, missing, token
 from kvql_server.transaction.sequence_jumps import delete_counter
 

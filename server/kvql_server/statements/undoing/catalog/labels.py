@@ -11,7 +11,7 @@ from kvql_server.catalog.column_history import Layouts
 from kvql_server.catalog.records import ColumnChange, Namespace
 from kvql_server.catalog.schemas import EnumRecord
 from kvql_server.sql import enum_uses
-from kvql_server.statements.admin.schemas.labels import Renaming
+from kvql_server.statements.admin.schemas.enum_label_renaming import Renaming
 
 Renamings: TypeAlias = Mapping[int, Renaming]
 """By the OIDs of the enums."""

@@ -21,7 +21,7 @@ from kvql_server.catalog.schemas import EnumRecord, Owned, SchemaRecord
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
 from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.sql import enum_uses
-from kvql_server.statements.admin.schemas import enums, labels, restoring
+from kvql_server.statements.admin.schemas import enum_label_renaming, enums, restoring
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.undoing.catalog import catalogs
 from kvql_server.statements.undoing.catalog import labels as renamed
@@ -203,7 +203,7 @@ class SchemaUndo:
             keys = record.primary_key.columns if record.primary_key and id in commits.written else ()
             for oid, renaming in commits.renamed_after.items():
                 # the history of the commits has the earlier keys
-                if not any(one.name in keys for one in labels.columns_with(record, oid)):
+                if not any(one.name in keys for one in enum_label_renaming.columns_with(record, oid)):
                     await renaming.in_rows(self._changes, name)
 
     # ── after the tables ──────────────────────────────────────────────────────────────────────────────────────
@@ -245,8 +245,10 @@ class SchemaUndo:
     async def _lacks_label(self, table: str, new: EnumType) -> bool:
         open_table(self._transaction, table, await self._changes.get(table))
         removed = set(self._types.now[new.oid].labels) - set(new.labels)
-        lacking = await labels.lacking(self._changes, table, new)
-        return lacking is not None or await labels.are_in_definition(self._changes, table, new.oid, removed)
+        lacking = await enum_label_renaming.lacking(self._changes, table, new)
+        return lacking is not None or await enum_label_renaming.are_in_definition(
+            self._changes, table, new.oid, removed
+        )
 
     async def _remove_schema(self, name: str, report: Report) -> None:
         for prefix in (NAMESPACE, SEQUENCES, TYPE):
@@ -263,7 +265,7 @@ class SchemaUndo:
         for oid, new in enum_uses.of_record(await self._changes.get(table)).items():
             if set(self._types.before.get(oid, new).labels) <= set(new.labels):
                 continue
-            if (label := await labels.lacking(self._changes, table, new)) is not None:
+            if (label := await enum_label_renaming.lacking(self._changes, table, new)) is not None:
                 message = f'cannot undo {self._commits.title}: type {new.name} no longer has the label "{label}"'
                 raise errors.error(errors.NOT_READY, message, hint="rename the label back to its original name first")
 

@@ -14,7 +14,7 @@ from kvql_server.catalog.records import EXPIRING, FOREIGN_KEY, Constraint, Index
 from kvql_server.model import content_types
 from kvql_server.request.key_rule import KEYS, allows_text, change_rule
 from kvql_server.statements.admin import indexes
-from kvql_server.statements.admin.tables import constraints, rows, views
+from kvql_server.statements.admin.tables import constraints, row_rewrites, views
 from kvql_server.statements.admin.tables.schema import Schema, token
 from kvql_server.statements.constraints import checking
 from kvql_server.statements.constraints.rows import Table
@@ -130,7 +130,9 @@ class Validation:
             was = self._commits.catalogs.now.stored(Relation(constraint.parent, parent).id)
             open_table(self._transaction, constraint.parent, parent)
             is_first = was is None or not was.record.children
-            if is_first and (EXPIRING & parent.options.keys() or await rows.expire(self._schema, constraint.parent)):
+            if is_first and (
+                EXPIRING & parent.options.keys() or await row_rewrites.expire(self._schema, constraint.parent)
+            ):
                 message = f"constraint {constraint.name} cannot reference rows that expire"
                 raise errors.error(errors.NOT_SUPPORTED, message)
         await constraints.validate(self._schema, table, constraint)

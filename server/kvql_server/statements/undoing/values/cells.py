@@ -24,8 +24,8 @@ from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.fields import kvql
 from kvql_server.sql.expressions.library.assigning import is_assignable
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.statements.admin.schemas.labels import Renaming
-from kvql_server.statements.admin.tables import formulas, rows
+from kvql_server.statements.admin.schemas.enum_label_renaming import Renaming
+from kvql_server.statements.admin.tables import formulas, row_rewrites
 from kvql_server.statements.admin.tables.schema import Schema
 
 Cell: TypeAlias = msgspec.Raw | None
@@ -68,7 +68,7 @@ def members(part: Any) -> Mapping[str, Cell]:
     """Return the members of an object. Any other part has none."""
     if type(part) is dict:
         return part
-    return rows.members_of(part) if is_object(part) else {}
+    return row_rewrites.members_of(part) if is_object(part) else {}
 
 
 def items(part: Any) -> list[msgspec.Raw] | None:
@@ -89,11 +89,11 @@ def is_document(value: Any) -> bool:
 
 
 def of_document(value: Any) -> Cells:
-    return dict(rows.members_of(value.text))
+    return dict(row_rewrites.members_of(value.text))
 
 
 def of_row(value: Any) -> Cells:
-    return {name: cell for name, cell in rows.members_of(value.text).items() if cell != _NULL}
+    return {name: cell for name, cell in row_rewrites.members_of(value.text).items() if cell != _NULL}
 
 
 def cleared(old: Mapping[str, Any], new: Mapping[str, Any]) -> list[str]:
@@ -103,7 +103,7 @@ def cleared(old: Mapping[str, Any], new: Mapping[str, Any]) -> list[str]:
 
 def of_member(member: Any) -> Cell:
     """Return the cell for a result of ``assigning.assigned``."""
-    return None if member is None else rows.member(member)
+    return None if member is None else row_rewrites.member(member)
 
 
 def joined(cells: Mapping[str, Cell]) -> Json:
@@ -137,7 +137,7 @@ class Shape:
 
     def cells(self, entry: Entry) -> Cells:
         """Return the cells of a row. A member that spells NULL is listed with None."""
-        members = rows.members_of(self.conversion.value(entry.value, entry.revision).text)
+        members = row_rewrites.members_of(self.conversion.value(entry.value, entry.revision).text)
         names = self._names
         row = {names[name]: None if cell == _NULL else cell for name, cell in members.items() if name in names}
         for name, renaming in self.renamings.items():

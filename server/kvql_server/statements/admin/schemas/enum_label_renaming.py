@@ -23,7 +23,7 @@ from kvql_server.sql.expressions import Scope, encoding
 from kvql_server.sql.expressions.decoding import decoded, nodes_of
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.trees import Node
-from kvql_server.statements.admin.tables import formulas, rows, views
+from kvql_server.statements.admin.tables import formulas, row_rewrites, views
 from kvql_server.statements.admin.tables.schema import Schema
 
 _COMPARISONS: Final = frozenset(
@@ -89,17 +89,19 @@ class Renaming(NamedTuple):
         if record.view is not None or not names:
             return False
 
-        def change(key: str, entry: Entry, members: rows.Members) -> rows.Members:
+        def change(key: str, entry: Entry, members: row_rewrites.Members) -> row_rewrites.Members:
             for name in names & members.keys():
                 members[name] = self.in_cell(members[name])
             return members
 
         key = record.primary_key if record.keyed else None
-        return await rows.rewrite(changes, table, change, moves=key is not None and not names.isdisjoint(key.columns))
+        return await row_rewrites.rewrite(
+            changes, table, change, moves=key is not None and not names.isdisjoint(key.columns)
+        )
 
     def in_cell(self, cell: msgspec.Raw) -> msgspec.Raw:
         member = msgspec.json.decode(cell)
-        return cell if (new := self._member(member)) == member else rows.member(new)
+        return cell if (new := self._member(member)) == member else row_rewrites.member(new)
 
     def _member(self, member: Any) -> Any:
         if type(member) is list:

@@ -1,4 +1,4 @@
-"""Carry out a long series of an ALTER TABLE's actions on columns with one write of the table's record.
+"""Apply a long series of column actions in ALTER TABLE with a single write of the table's record.
 
 Each write of a record takes as long as the table is wide. This module takes only actions that concern nothing but their
 own column, and that cannot fail for a reason that ``altering`` would have to explain.
@@ -16,7 +16,15 @@ from kvql.language.names import exact
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Field, Namespace, formula_in
 from kvql_server.sql.expressions import Scope
-from kvql_server.statements.admin.tables import column_changes, columns, fields, formulas, rows, sequences, views
+from kvql_server.statements.admin.tables import (
+    column_changes,
+    columns,
+    fields,
+    formulas,
+    row_rewrites,
+    sequences,
+    views,
+)
 from kvql_server.statements.admin.tables.schema import Schema
 
 MANY = 8
@@ -92,7 +100,7 @@ async def _change(schema: Schema, table: str, record: Namespace, actions: Sequen
         elif action.action == _DO.SET_NOT_NULL:
             if nullable is None:
                 names = {one.name for one in actions if one.action == _DO.SET_NOT_NULL}
-                nullable = await rows.with_nulls(schema, table, names)
+                nullable = await row_rewrites.with_nulls(schema, table, names)
             if field.name in nullable:
                 break
             current[field.name] = replace(field, not_null=True)
