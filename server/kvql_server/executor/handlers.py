@@ -140,7 +140,7 @@ HANDLERS: Final[dict[str | None, Handler]] = {
     "restore": Handler("write.restore", "restore", commits="batches", reports_tables=True),
     "restore_revision": Handler("undoing.driver.statement", "restore_revision", handles_modes=True, checks_rows=True),
     "show_history": Handler("timeline.statement", "show"),
-    "show_diff": Handler("comparing.statement", "show"),
+    "show_diff": Handler("diff.statement", "show"),
     "assertion": Handler("read.assertions", "check"),
     "watch": Handler("read.watch", "watch"),
     "use": Handler("admin.namespaces", "use"),

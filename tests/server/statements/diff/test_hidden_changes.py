@@ -1,11 +1,11 @@
 """SHOW DIFF gives notices about what its rows leave out: the members of collections, and changes that cancel out."""
 
 import pytest
-from kvql_server.statements.comparing import reversals
+from kvql_server.statements.diff import cancelled_changes
 
 import kvql
 from kvql.errors import Reason
-from tests.server.statements.comparing.test_chosen import MINE, run
+from tests.server.statements.diff.test_filtered_commits import MINE, run
 
 SETUP = """PUT a 1, doc {"n": 1, "m": 1, "tags": ["x"]}; PUSH jobs 'old'; CREATE TABLE t (id int PRIMARY KEY, n int);
     INSERT INTO t VALUES (1, 1), (2, 1)"""
@@ -122,7 +122,7 @@ def test_other_changes_get_none(con, statements):
 
 
 def test_a_long_search_says_that_it_is_incomplete(con, monkeypatch):
-    monkeypatch.setattr(reversals, "STEPS_MAX", 10)
+    monkeypatch.setattr(cancelled_changes, "STEPS_MAX", 10)
     run(con, *[f"*UPDATE a {number}" for number in range(2, 9)], "*UPDATE a 1")
     [notice] = notices(con, f"SHOW DIFF {MINE}", Reason.CHANGES_CANCEL_OUT)
     assert "too many changes to check" in notice.message

@@ -14,9 +14,9 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Change
 from kvql_server.model.commit_statement_format import storages_in
 from kvql_server.sql.history import as_of, erased
 from kvql_server.sql.operators.tables import Table
-from kvql_server.statements.comparing import definitions
-from kvql_server.statements.comparing.definitions import Named, Redefinition
-from kvql_server.statements.comparing.pairs import Span, States
+from kvql_server.statements.diff import definitions
+from kvql_server.statements.diff.definitions import Named, Redefinition
+from kvql_server.statements.diff.pairs import Span, States
 from kvql_server.statements.timeline import sight
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.converted import as_it_was

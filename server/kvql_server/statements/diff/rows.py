@@ -23,12 +23,12 @@ from kvql_server.request.memory import Memory, weight
 from kvql_server.sql.history.as_of import AsOf
 from kvql_server.sql.operators.member_tables import MemberTable
 from kvql_server.sql.operators.tables import Table
-from kvql_server.statements.comparing import members
-from kvql_server.statements.comparing.chosen import Interleaved, PairChange, joined
-from kvql_server.statements.comparing.definitions import Redefinition
-from kvql_server.statements.comparing.pairs import States, candidates, value_in
-from kvql_server.statements.comparing.reversals import ReversalSearch
-from kvql_server.statements.comparing.unlisted_members import Side, UnlistedMembers
+from kvql_server.statements.diff import members
+from kvql_server.statements.diff.cancelled_changes import ReversalSearch
+from kvql_server.statements.diff.definitions import Redefinition
+from kvql_server.statements.diff.filtered_commits import Interleaved, PairChange, joined
+from kvql_server.statements.diff.pairs import States, candidates, value_in
+from kvql_server.statements.diff.unlisted_members import Side, UnlistedMembers
 from kvql_server.statements.lists import Rows, keys_of
 
 Compared = Callable[[ExitStack], Iterable[States | Interleaved]]

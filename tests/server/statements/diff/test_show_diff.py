@@ -4,7 +4,7 @@ import random
 from datetime import timedelta
 
 import pytest
-from kvql_server.statements.comparing import pairs
+from kvql_server.statements.diff import pairs
 
 import kvql
 from tests.diffs import applied, document, edited, text

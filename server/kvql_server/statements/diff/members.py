@@ -12,7 +12,7 @@ from kvql_server.request.memory import Memory, weight
 from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.access_path import point
 from kvql_server.sql.operators.member_tables import MemberTable
-from kvql_server.statements.comparing.pairs import side_by_side
+from kvql_server.statements.diff.pairs import side_by_side
 
 _COPIES: Final = 2
 """The comparison needs a fingerprint beside each member."""

@@ -14,9 +14,9 @@ from kvql_server.request.context import Call
 from kvql_server.request.running_request import Work
 from kvql_server.sql.history import as_of
 from kvql_server.sql.operators.tables import GUARDED_MAX, Table
-from kvql_server.statements.comparing import definitions
-from kvql_server.statements.comparing.definitions import Named, Redefinition
-from kvql_server.statements.comparing.pairs import States
+from kvql_server.statements.diff import definitions
+from kvql_server.statements.diff.definitions import Named, Redefinition
+from kvql_server.statements.diff.pairs import States
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.converted import as_stored, converted
 from kvql_server.transaction.interfaces import Decided

@@ -27,10 +27,10 @@ from kvql_server.model.validation import is_head
 from kvql_server.request.memory import Memory, weight
 from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.history import erased
-from kvql_server.statements.comparing.definitions import Redefinition
-from kvql_server.statements.comparing.pairs import Candidate, States, candidates
-from kvql_server.statements.comparing.reversals import ReversalSearch
-from kvql_server.statements.comparing.revisions import CatalogChanges, Run, check_numbers, has_same_columns, states_of
+from kvql_server.statements.diff.cancelled_changes import ReversalSearch
+from kvql_server.statements.diff.definitions import Redefinition
+from kvql_server.statements.diff.pairs import Candidate, States, candidates
+from kvql_server.statements.diff.revisions import CatalogChanges, Run, check_numbers, has_same_columns, states_of
 from kvql_server.statements.timeline.sight import Sight, Table
 from kvql_server.statements.undoing.driver.selection import Selection
 from kvql_server.transaction import Transaction

@@ -1,4 +1,4 @@
-"""Find the pairs that may differ between two states."""
+"""Find the pairs that may differ between the two states that SHOW DIFF compares."""
 
 from __future__ import annotations
 

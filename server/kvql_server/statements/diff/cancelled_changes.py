@@ -18,7 +18,7 @@ from kvql.values.differences import ABSENT, differences
 from kvql_server.collections.layout import SEPARATOR
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Compacted, Summary, members_storage
 from kvql_server.model.validation import is_head
-from kvql_server.statements.comparing.revisions import CatalogChanges
+from kvql_server.statements.diff.revisions import CatalogChanges
 from kvql_server.statements.timeline.sight import Sight, Table
 
 STEPS_MAX = 100_000
