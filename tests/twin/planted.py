@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from kvql_server.frontends.postgres import prepared
 from kvql_server.sql.expressions import partial_indexes, view_dialect_boundaries
 from kvql_server.sql.scans import indexed
-from kvql_server.statements.constraints import checking, rules
+from kvql_server.statements.constraints import checking, single_row_checks
 from kvql_server.statements.write import through_views
 
 from kvql.compiler import compile_statement
@@ -33,7 +33,7 @@ async def _skip(*_: Any, **__: Any) -> None:
     return None
 
 
-def _stale(*arguments: Any, right=rules.generator) -> rules.Generator:
+def _stale(*arguments: Any, right=single_row_checks.generator) -> single_row_checks.Generator:
     return right(*arguments)._replace(reads=frozenset())
 
 
@@ -59,11 +59,11 @@ async def _without_last_key(*arguments: Any, right=indexed._keys) -> list[str] |
 _WRITE: Final = laws.write_changes_shown_rows
 _PARTIAL: Final = laws.partial_index_changes_no_answer
 FAULTS: Final = (
-    Fault("CHECK is off", rules, "check", lambda *_: None),
+    Fault("CHECK is off", single_row_checks, "check", lambda *_: None),
     Fault("UNIQUE is off", checking._Checker, "_unique", _skip, scene=1),
     Fault("a child needs no parent", checking._Checker, "_parents", _skip, scene=6),
     Fault("a parent leaves its children", checking._Checker, "_act", _skip, scene=2),
-    Fault("UPDATE keeps a generated column", rules, "generator", _stale),
+    Fault("UPDATE keeps a generated column", single_row_checks, "generator", _stale),
     Fault("DO UPDATE ignores WHERE", prepared, "compile_statement", _without_conflict_condition, scene=6),
     Fault("UPDATE sets only one column", prepared, "compile_statement", _with_one_assignment),
     Fault(

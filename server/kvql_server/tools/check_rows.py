@@ -15,8 +15,8 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.engines.index_entries import is_null
 from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.sql.expressions.partial_indexes import compile_error
-from kvql_server.statements.constraints.rows import Table, row_of, values_of
-from kvql_server.statements.constraints.rules import is_broken
+from kvql_server.statements.constraints.row_lookup import Table, row_of, values_of
+from kvql_server.statements.constraints.single_row_checks import is_broken
 
 TERMS_MAX = 1_000_000
 """The number of terms in memory. A larger table is read several times, each time for a share of its terms."""

@@ -34,9 +34,9 @@ from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.history.recorded_reads import CONSTRAINED, line_of
 from kvql_server.statements.constraints import declared, violations
-from kvql_server.statements.constraints.rows import Row, Table, Turn, Values, table_of, values_of
-from kvql_server.statements.constraints.rules import check as check_row
-from kvql_server.statements.constraints.rules import completer
+from kvql_server.statements.constraints.row_lookup import Row, Table, Turn, Values, table_of, values_of
+from kvql_server.statements.constraints.single_row_checks import check as check_row
+from kvql_server.statements.constraints.single_row_checks import completer
 from kvql_server.statements.constraints.wide_integers import narrow_columns
 from kvql_server.transaction import Transaction, scratch
 from kvql_server.transaction.index_use import pages_of

@@ -12,7 +12,7 @@ from typing import Any
 
 from kvql_server.catalog.records import NAMESPACE, Index, Namespace, decode_entry
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Snapshot
-from kvql_server.statements.constraints.rows import Table, Turn
+from kvql_server.statements.constraints.row_lookup import Table, Turn
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.converted import as_it_was
 

@@ -401,7 +401,7 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
         builders = () if constants is None else constants.builders
         relied, passes = reading.relied(), None
         if statements.table and statements.is_table:
-            from kvql_server.statements.constraints.screen import Screen
+            from kvql_server.statements.constraints.prepared_precheck import Screen
 
             passes = Screen(transaction, statements.table).passes
         return Prepared(

@@ -31,7 +31,7 @@ from kvql_server.sql.expressions.decoding import alternatives
 from kvql_server.sql.history import erased, read_digest_recording, retention
 from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.statements import constraints
-from kvql_server.statements.constraints.rows import Table, table_of
+from kvql_server.statements.constraints.row_lookup import Table, table_of
 from kvql_server.statements.purging import outcomes, references
 from kvql_server.statements.purging.lives import NOW, Life, Past
 from kvql_server.statements.purging.members import MemberErasure, has_members

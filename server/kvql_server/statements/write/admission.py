@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from kvql.protocol.object_columns import ObjectColumns
     from kvql_server.sql.expressions.library.environment import Rules
     from kvql_server.statements.constraints.columns import JsonConverter
-    from kvql_server.statements.constraints.rules import Completer
+    from kvql_server.statements.constraints.single_row_checks import Completer
     from kvql_server.statements.constraints.wide_integers import NarrowColumns
 
 
@@ -65,7 +65,7 @@ class Admission:
             if (writes := transaction.statement_writes) is not None:
                 self.notices = writes.notices
         if record.constrained:
-            from kvql_server.statements.constraints.rules import completer
+            from kvql_server.statements.constraints.single_row_checks import completer
 
             self.complete = completer(namespace, record, self._zone)
         if record.fields:

@@ -340,7 +340,7 @@ async def _pass(transaction: Transaction, call: Call, namespace: str, values: Se
         or not transaction.writing.is_constrained(transaction.storage(namespace))
     ):
         return False
-    from kvql_server.statements.constraints.pages import new_rows_pass
+    from kvql_server.statements.constraints.bulk_precheck import new_rows_pass
 
     return await new_rows_pass(transaction, namespace, values, call.work.turn)
 

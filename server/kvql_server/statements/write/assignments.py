@@ -136,7 +136,7 @@ class Assignments:
 
     def keeps_keys(self, record: Namespace) -> bool:
         """Return whether the assignments cannot break a primary, unique or foreign key."""
-        from kvql_server.statements.constraints.pages import keeps_keys
+        from kvql_server.statements.constraints.bulk_precheck import keeps_keys
 
         return self._sets_declared and keeps_keys(record, self._kept)
 

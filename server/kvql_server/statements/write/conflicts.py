@@ -88,7 +88,7 @@ class Conflicts:
 
     async def rivals(self, transaction: Transaction, call: Call, namespace: str, key: str, value: Any) -> list[str]:
         """Return the keys of the pairs that have the same values as a row in one of the ``indexes``."""
-        from kvql_server.statements.constraints.rows import table_of
+        from kvql_server.statements.constraints.row_lookup import table_of
 
         table = await table_of(transaction, namespace)
         assert table is not None

@@ -46,7 +46,7 @@ from kvql_server.sql.history.deletions import Deletions, names_deletions
 from kvql_server.sql.scans import pairs
 from kvql_server.sql.scans.explain import Stage, described, explained, with_totals
 from kvql_server.statements import jobs
-from kvql_server.statements.constraints.pages import same_keys
+from kvql_server.statements.constraints.bulk_precheck import same_keys
 from kvql_server.statements.keys import RESTORE_HINT, many, missing
 from kvql_server.statements.write import batches
 from kvql_server.statements.write.admission import Admission

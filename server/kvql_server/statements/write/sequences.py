@@ -34,7 +34,7 @@ from kvql_server.request.sequence_aliases import TAKEN_ALIAS, real_name
 from kvql_server.sql.expressions.index_terms import part
 from kvql_server.sql.scans.row_keys import key_of
 from kvql_server.statements import formats
-from kvql_server.statements.constraints.rows import Table, table_of
+from kvql_server.statements.constraints.row_lookup import Table, table_of
 from kvql_server.system.accounts import irreversible
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import changed_error

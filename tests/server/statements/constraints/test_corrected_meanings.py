@@ -7,7 +7,7 @@ import shutil
 import pytest
 from kvql_server.sql.expressions import index_terms, partial_indexes
 from kvql_server.sql.expressions.library import functions
-from kvql_server.statements.constraints import rows, rules
+from kvql_server.statements.constraints import row_lookup, single_row_checks
 from kvql_server.tools import check_rows
 
 import kvql
@@ -29,7 +29,7 @@ OLD = """
 
 def forget_definitions():
     index_terms.definition.cache_clear()
-    rows._table.cache_clear()
+    row_lookup._table.cache_clear()
 
 
 def write_earlier(target, script):
@@ -37,7 +37,7 @@ def write_earlier(target, script):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(index_terms, "RELEASE", "0.0.0")
         patch.setattr(index_terms, "computed", lambda *_: lambda value: value.load()["name"])
-        patch.setattr(rules, "check", lambda *_: None)
+        patch.setattr(single_row_checks, "check", lambda *_: None)
         forget_definitions()
         with kvql.connect(target, autocommit=True) as con:
             con.executescript(script)
@@ -188,7 +188,7 @@ def test_verify_names_a_row_without_its_parent(folder, monkeypatch):
     async def nothing(*_):
         return []
 
-    monkeypatch.setattr(rows.Table, "lacking", nothing)
+    monkeypatch.setattr(row_lookup.Table, "lacking", nothing)
     with kvql.connect(folder, autocommit=True) as con:
         con.execute("UPDATE t SET owner = 9 WHERE id = 7")
     found = [line for line in run("verify", folder).output.splitlines() if "foreign" in line]

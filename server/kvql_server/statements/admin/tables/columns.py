@@ -47,7 +47,7 @@ from kvql_server.statements.admin.tables.schema import (
     wrong_kind,
 )
 from kvql_server.statements.constraints import declared
-from kvql_server.statements.constraints.rules import generator
+from kvql_server.statements.constraints.single_row_checks import generator
 from kvql_server.statements.constraints.wide_integers import narrow_columns
 
 _FILL_LENGTH_MAX: Final = 2_000

@@ -17,7 +17,7 @@ from kvql_server.statements.admin import indexes
 from kvql_server.statements.admin.tables import constraints, row_rewrites, views
 from kvql_server.statements.admin.tables.schema import Schema, token
 from kvql_server.statements.constraints import checking
-from kvql_server.statements.constraints.rows import Table
+from kvql_server.statements.constraints.row_lookup import Table
 from kvql_server.statements.undoing.catalog.catalogs import Id, Relation, open_table
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Conflict, Report

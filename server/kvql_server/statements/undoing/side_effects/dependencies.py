@@ -13,7 +13,7 @@ from kvql.language.names import short
 from kvql_server.catalog.auth import rights_on
 from kvql_server.catalog.records import Constraint, Index
 from kvql_server.statements.constraints.earlier_duplicates import readmit
-from kvql_server.statements.constraints.rows import Table, Values, row_of, table_of, values_of
+from kvql_server.statements.constraints.row_lookup import Table, Values, row_of, table_of, values_of
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import NAMED_MAX, Conflict, Report
 from kvql_server.statements.undoing.side_effects.identities import Moment, unguarded

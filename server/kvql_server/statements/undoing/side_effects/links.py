@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, TypeAlias
 
 from kvql_server.catalog.records import Namespace, formula_in
-from kvql_server.statements.constraints.rows import Table
+from kvql_server.statements.constraints.row_lookup import Table
 
 Written: TypeAlias = tuple[Any, Any, bool]
 """The value of a pair before and after the undo, or None, and whether its key passes to another row."""

@@ -25,7 +25,7 @@ from kvql_server.model.write_metadata import Facts, Kind, Path
 from kvql_server.sql.history.row_similarity import Likeness
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.constraints import declared
-from kvql_server.statements.constraints.rules import completer
+from kvql_server.statements.constraints.single_row_checks import completer
 from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog import labels
 from kvql_server.statements.undoing.catalog.catalogs import Relation, Sides

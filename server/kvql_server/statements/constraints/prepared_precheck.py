@@ -1,4 +1,4 @@
-"""Recognize the writes of a prepared statement for which ``checking`` would find nothing to do.
+"""Recognize the writes of a prepared statement that need none of the cross-row checks in ``checking``.
 
 This is so if a row keeps its primary key, no index has its new unique values, its parents exist, and no child refers
 to values that it loses. All other writes go to ``checking``, which alone refuses, defers and cascades.
@@ -14,7 +14,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import Definition, entries_of, is_null
 from kvql_server.sql.scans.row_keys import key_of
-from kvql_server.statements.constraints.rows import Row, Table, row_of, table_of
+from kvql_server.statements.constraints.row_lookup import Row, Table, row_of, table_of
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Reader
 

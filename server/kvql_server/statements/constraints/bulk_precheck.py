@@ -1,4 +1,5 @@
-"""Recognize whole pages of writes for which ``checking`` would find nothing to do. ``screen`` does so for few rows."""
+"""Recognize whole pages of writes that need none of the cross-row checks in ``checking``. ``prepared_precheck`` does so
+for few rows."""
 
 from __future__ import annotations
 
@@ -9,7 +10,7 @@ from kvql.protocol.object_columns import ObjectColumns
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.json_field_columns import member_columns
 from kvql_server.statements.constraints.columns import decoded
-from kvql_server.statements.constraints.rows import Turn, table_of
+from kvql_server.statements.constraints.row_lookup import Turn, table_of
 from kvql_server.transaction import Transaction
 
 
