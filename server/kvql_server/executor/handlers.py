@@ -89,7 +89,7 @@ HANDLERS: Final[dict[str | None, Handler]] = {
     "expire": Handler("keys", "expire"),
     "push": Handler("write.collections.queues", "push", has_plain_shape=True),
     "pop": Handler("write.collections.queues", "pop", commits="attempts", has_plain_shape=True),
-    "list": Handler("lists", "show"),
+    "list": Handler("count_and_show", "show"),
     "show_prefixes": Handler("prefixes", "show"),
     "select": Handler("read.select", "select", is_prepared=True),
     "insert": Handler(
@@ -144,7 +144,7 @@ HANDLERS: Final[dict[str | None, Handler]] = {
     "assertion": Handler("read.assertions", "check"),
     "watch": Handler("read.watch", "watch"),
     "use": Handler("admin.namespaces", "use"),
-    "namespaces": Handler("lists", "show_namespaces"),
+    "namespaces": Handler("count_and_show", "show_namespaces"),
     "describe": Handler("admin.describing", "describe", shows_comments=True),
     "show_create": Handler("admin.describing", "show_create", shows_comments=True),
     "create_namespace": Handler("admin.namespaces", "create", defines=True, copies_rows=True),

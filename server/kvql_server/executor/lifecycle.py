@@ -54,7 +54,7 @@ async def attempt(scope: Scope) -> Result:
                 raise
             return recovered
         if transaction.names.with_collections and result.columns:
-            on_demand.summaries.show(scope.call, result, transaction.names.with_collections)
+            on_demand.collection_summaries.show(scope.call, result, transaction.names.with_collections)
         await scope.lock()
         await scope.commit(result)
         unsent = None

@@ -50,9 +50,9 @@ if TYPE_CHECKING:
     from kvql_server.sql.history import as_of as as_of
     from kvql_server.sql.history import statement_text as statement_text
     from kvql_server.sql.history.statement_text import shapes as shapes
+    from kvql_server.statements import collection_summaries as collection_summaries
     from kvql_server.statements import computed_keys as computed_keys
     from kvql_server.statements import constraints as constraints
-    from kvql_server.statements import summaries as summaries
     from kvql_server.statements.admin import dropped as dropped
     from kvql_server.statements.admin import table_locks as table_locks
     from kvql_server.statements.admin.tables import large_changes as large_changes
@@ -104,7 +104,7 @@ PACKAGES: Final = {
     "statement_text": "kvql_server.sql.history",
     "shapes": "kvql_server.sql.history.statement_text",
     "computed_keys": "kvql_server.statements",
-    "summaries": "kvql_server.statements",
+    "collection_summaries": "kvql_server.statements",
     "constraints": "kvql_server.statements",
     "dropped": "kvql_server.statements.admin",
     "table_locks": "kvql_server.statements.admin",

@@ -1,6 +1,6 @@
-"""Carry out the statements of the language. ``keys`` has those that name their keys, such as GET, and ``lists`` has
-COUNT and SHOW. ``check_access`` checks the rights of another statement. The others are in ``read``, ``write`` and
-``admin``.
+"""Carry out the statements of the language. ``keys`` has those that name their keys, such as GET, and
+``count_and_show`` has COUNT and SHOW. ``check_access`` checks the rights of another statement. The others are in
+``read``, ``write`` and ``admin``.
 
 Each statement has a function such as ``async def get(transaction, call) -> Result``. The function reads the client's
 command in ``call.request``, and checks the access rights and the rules of the language. It reads and writes pairs only

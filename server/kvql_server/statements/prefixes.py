@@ -31,7 +31,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.reports import PREFIX_COLUMNS, Report, RowPages
 from kvql_server.sql import expressions
 from kvql_server.sql.expressions.runtime import size_of
-from kvql_server.statements.lists import pattern_notices
+from kvql_server.statements.count_and_show import pattern_notices
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.read_digest import VALUE_AND_EXPIRY
 

@@ -27,7 +27,7 @@ from kvql_server.sql.expressions import access_path
 from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.scans.explain import Stage, described, explained, with_totals
 from kvql_server.sql.scans.sorted_rows import in_order
-from kvql_server.statements import lists
+from kvql_server.statements import count_and_show
 from kvql_server.statements.returned_pairs import ExpiryChanges, ReturnedPairs, Rows
 from kvql_server.statements.write import runs
 from kvql_server.transaction import Transaction
@@ -100,7 +100,7 @@ async def _stages(transaction: Transaction, call: Call, command: str) -> list[St
 
 
 def _list_stages(command: pb.ListCommand, namespace: str, *, groups: bool) -> list[Stage]:
-    path, test = lists.keys_of(command)
+    path, test = count_and_show.keys_of(command)
     counts_all = command.what == pb.ListCommand.COUNT and not groups
     if counts_all and path == FULL and not test:
         return [Stage("count", f"all pairs of namespace {namespace}")]

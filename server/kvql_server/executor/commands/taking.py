@@ -28,7 +28,7 @@ from kvql.values import from_micros
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.idempotency import Key
 from kvql_server.request.pages import pages_of
-from kvql_server.statements import jobs
+from kvql_server.statements import queue_rules
 from kvql_server.statements.watching.running_watches import watches_of
 from kvql_server.statements.write.returning import MESSAGE_SPARE_BYTES
 from kvql_server.system.clock import JUMP_US
@@ -124,7 +124,7 @@ class _Take:
 
     async def _batch_size(self, transaction: Transaction, call: Call, limit: int) -> int:
         """Return how many of the next jobs can be taken together. This is at least one."""
-        await jobs.check_take(transaction, call, self.queue)
+        await queue_rules.check_take(transaction, call, self.queue)
         look = call.nested(_part_of(call.request, _next_jobs(call.request.update_rows.namespace, limit)))
         room = call.settings.message_bytes_max - 2 * MESSAGE_SPARE_BYTES
         count = 0

@@ -27,7 +27,7 @@ from kvql_server.request.reports import PREFIX_COLUMNS
 from kvql_server.sql.scans import explain
 from kvql_server.sql.session_settings import SETTINGS
 from kvql_server.sql.type_inference import Column
-from kvql_server.statements import keys, lists
+from kvql_server.statements import count_and_show, keys
 from kvql_server.statements.admin.schemas import temporary
 from kvql_server.statements.read import history_columns
 from kvql_server.statements.undoing.driver import report
@@ -35,7 +35,8 @@ from kvql_server.statements.watching import events
 
 _PLAN: Final = "QUERY PLAN"
 _COLUMNS: Final[dict[type, tuple[ResultColumn, ...]]] = {
-    ast.Get: keys.KEY_VALUE, ast.Has: keys.KEY_EXISTS, ast.Count: lists.COUNT, ast.ShowKeys: lists.KEY,
+    ast.Get: keys.KEY_VALUE, ast.Has: keys.KEY_EXISTS, ast.Count: count_and_show.COUNT,
+    ast.ShowKeys: count_and_show.KEY,
     ast.ShowData: keys.KEY_VALUE, ast.DryRun: explain_dry_run.CHANGES, ast.Watch: events.COLUMNS,
     ast.DeleteKeys: keys.KEY_VALUE,
     ast.Pop: keys.KEY_VALUE, ast.ShowDiff: history_columns.OF_DIFF, ast.ShowPrefixes: PREFIX_COLUMNS,

@@ -204,7 +204,7 @@ async def restore(transaction: Transaction, call: Call) -> Result:
     record = msgspec.structs.replace(record, options=options)
     transaction.put(SYSTEM_NAMESPACE, NAMESPACE + new, encode(record), None)
     if record.fields or "." in new:
-        from kvql_server.statements import jobs
+        from kvql_server.statements import queue_rules
         from kvql_server.statements.admin.schemas import restoring as needs
         from kvql_server.statements.admin.tables import dropping, schema
 
@@ -213,7 +213,7 @@ async def restore(transaction: Transaction, call: Call) -> Result:
         await needs.ensure_enums(changes, new)
         await dropping.restored(changes, name, new, dropped)
         notices += changes.notices
-        notices += jobs.notices_after_drop(new, record)
+        notices += queue_rules.notices_after_drop(new, record)
     return Result(notices=notices)
 
 

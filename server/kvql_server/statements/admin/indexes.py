@@ -28,7 +28,7 @@ from kvql_server.request.errors import about
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Scope, gin_index_keys, partial_indexes
 from kvql_server.sql.expressions.index_terms import definition
-from kvql_server.statements import formats
+from kvql_server.statements import format_compatibility
 from kvql_server.statements.admin import options
 from kvql_server.statements.admin.tables import fields, formulas
 from kvql_server.statements.admin.tables.schema import Schema, beside, check_name, index_id, named, taken
@@ -70,7 +70,7 @@ async def _new_index(schema: Schema, record: Namespace) -> Index | None:
     scope = Scope.of(namespace, record, call.dialect)
     condition = ""
     if record.fields and not partial_indexes.only_compares(command.where):
-        formats.require(call.engine, formats.INDEX_CLAUSES)
+        format_compatibility.require(call.engine, format_compatibility.INDEX_CLAUSES)
         condition = await formulas.for_index(schema, scope, command.where, is_truth=True)
     elif command.HasField("where"):
         condition = partial_indexes.encoded(
@@ -158,7 +158,7 @@ def _with_clauses(index: Index, command: pb.CreateIndexCommand, scope: Scope) ->
 async def build(transaction: Transaction, call: Call, namespace: str, index: Index, fields: tuple[Field, ...]) -> None:
     """Let the engine build an index of the committed pairs. Raise 23505 for duplicates in a unique one."""
     if index.nulls_equal:
-        formats.require(call.engine, formats.INDEX_CLAUSES)
+        format_compatibility.require(call.engine, format_compatibility.INDEX_CLAUSES)
     await time_slices.expiry(call)  # expired pairs do not count as duplicates
     built = await transaction.indexes.build(_request_for(transaction, call, namespace, index, fields))
     if built.duplicates:

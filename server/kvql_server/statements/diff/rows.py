@@ -23,13 +23,13 @@ from kvql_server.request.memory import Memory, weight
 from kvql_server.sql.history.as_of import AsOf
 from kvql_server.sql.operators.member_tables import MemberTable
 from kvql_server.sql.operators.tables import Table
+from kvql_server.statements.count_and_show import Rows, keys_of
 from kvql_server.statements.diff import members
 from kvql_server.statements.diff.cancelled_changes import ReversalSearch
 from kvql_server.statements.diff.definitions import Redefinition
 from kvql_server.statements.diff.filtered_commits import Interleaved, PairChange, joined
 from kvql_server.statements.diff.pairs import States, candidates, value_in
 from kvql_server.statements.diff.unlisted_members import Side, UnlistedMembers
-from kvql_server.statements.lists import Rows, keys_of
 
 Compared = Callable[[ExitStack], Iterable[States | Interleaved]]
 """Opens the states of each namespace in turn. The stack closes those that are open when reading stops."""

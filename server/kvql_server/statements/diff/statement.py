@@ -18,6 +18,7 @@ from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.traps import resembles_glob
 from kvql_server.sql.history import as_of, former_tables
 from kvql_server.sql.operators.tables import Table
+from kvql_server.statements.count_and_show import keys_of
 from kvql_server.statements.diff import definitions
 from kvql_server.statements.diff.cancelled_changes import ReversalSearch
 from kvql_server.statements.diff.definitions import Named, Redefinition
@@ -26,7 +27,6 @@ from kvql_server.statements.diff.pairs import Span, States
 from kvql_server.statements.diff.revisions import Commits, has_same_columns
 from kvql_server.statements.diff.rows import Compared, DiffRows
 from kvql_server.statements.diff.uncommitted import Uncommitted
-from kvql_server.statements.lists import keys_of
 from kvql_server.statements.read.history_columns import OF_DIFF
 from kvql_server.statements.timeline.sight import Sight
 from kvql_server.transaction import Transaction

@@ -29,7 +29,7 @@ from kvql_server.sql.operators.subqueries import Apply
 from kvql_server.sql.planning.names import Pairs
 from kvql_server.sql.planning.sources import Plan
 from kvql_server.sql.scans.row_keys import key_of
-from kvql_server.statements import jobs
+from kvql_server.statements import queue_rules
 from kvql_server.statements.constraints import defaults
 from kvql_server.statements.prepared.codegen import need
 from kvql_server.statements.prepared.codegen_keys import KEYS_MAX, ByKeys, Ending
@@ -114,7 +114,9 @@ class Statements(ByKeys):
             # the executor refuses a TAKE in a transaction, and lets it wait
             code.unless(f"{code.hole(command, 'lease_ms')} and io.is_block")
             code.unless(f"{code.hole(command, 'job_wait_ms')} and not writes")
-            code.unless(f"len(writes) > 1 and {code.bind(jobs.has_last_attempt)}(writes)")  # such a job is taken alone
+            code.unless(
+                f"len(writes) > 1 and {code.bind(queue_rules.has_last_attempt)}(writes)"
+            )  # such a job is taken alone
             # it also looks for jobs that a wrong clock has left in the future
             code.unless(f"not writes and {code.bind(self._call.engine)}.period_ahead.stop > io.direct.time")
         # the executor searches the namespace for a field that these pairs lack

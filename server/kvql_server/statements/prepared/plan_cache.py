@@ -393,7 +393,7 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
         statements = kind(code, transaction, policy.pairs_max(is_shared=is_shared), is_lenient=is_lenient)
         rows, number, completed = getattr(statements, command)(getattr(request, command))
         if transaction.names.with_collections and code.columns:
-            from kvql_server.statements.summaries import without_heads
+            from kvql_server.statements.collection_summaries import without_heads
 
             rows = f"{code.bind(without_heads)}({rows})"
         function, source = code.function(rows, number, completed)

@@ -72,11 +72,11 @@ class Admission:
             self._guard_format(call.engine)
 
     def _guard_format(self, engine: Engine) -> None:
-        from kvql_server.statements import formats
+        from kvql_server.statements import format_compatibility
 
-        if not formats.has(engine, formats.ROW_VALUES):
+        if not format_compatibility.has(engine, format_compatibility.ROW_VALUES):
             complete = self.complete or (lambda row, kept=(), old=None: row)
-            self.complete = lambda *given: formats.check_row(engine, self.fields, complete(*given))
+            self.complete = lambda *given: format_compatibility.check_row(engine, self.fields, complete(*given))
 
     @classmethod
     def anywhere(cls) -> Admission:

@@ -632,7 +632,7 @@ class Selected:
     async def _converted(self) -> AsyncIterator[Sequence[Proposed]]:
         async for page in pages_of(self._result):
             if self._may_meet_heads:
-                from kvql_server.statements.summaries import refuse_copy
+                from kvql_server.statements.collection_summaries import refuse_copy
 
                 refuse_copy(page)
             async for converted in self._convert(page):

@@ -45,7 +45,7 @@ from kvql_server.sql.history import as_of, erased, former_tables, recorded_reads
 from kvql_server.sql.history.deletions import Deletions, names_deletions
 from kvql_server.sql.scans import pairs
 from kvql_server.sql.scans.explain import Stage, described, explained, with_totals
-from kvql_server.statements import jobs
+from kvql_server.statements import queue_rules
 from kvql_server.statements.constraints.bulk_precheck import same_keys
 from kvql_server.statements.keys import RESTORE_HINT, many, missing
 from kvql_server.statements.write import batches
@@ -175,7 +175,7 @@ class _Restoring:
         self.count = 0
         self._drains: bool | None = None
         self.figures = Counter[str]()
-        self._jobs = jobs.RevivedJobs(transaction, call, namespace, record)
+        self._jobs = queue_rules.RevivedJobs(transaction, call, namespace, record)
         self.last_deleted = ""
         self._erased_after: int | None = None
         """The revision of the earlier state, if PURGE may have erased changes after it."""
@@ -285,7 +285,7 @@ class _Restoring:
         if figures["erased"]:
             out.append(erased.skipped(figures["erased"]))
         if figures["jobs"]:
-            out.append(jobs.may_run_again(self.namespace, figures["jobs"]))
+            out.append(queue_rules.may_run_again(self.namespace, figures["jobs"]))
         return out
 
     # ── finding the pairs ─────────────────────────────────────────────────────────────────────────────────────

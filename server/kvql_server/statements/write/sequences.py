@@ -33,7 +33,7 @@ from kvql_server.request.pages import Pages, pages_of
 from kvql_server.request.sequence_aliases import TAKEN_ALIAS, real_name
 from kvql_server.sql.expressions.index_terms import part
 from kvql_server.sql.scans.row_keys import key_of
-from kvql_server.statements import formats
+from kvql_server.statements import format_compatibility
 from kvql_server.statements.constraints.row_lookup import Table, table_of
 from kvql_server.system.accounts import irreversible
 from kvql_server.transaction import Transaction
@@ -362,7 +362,9 @@ class Numbers:
             message = f'setval: value {number} is out of bounds for sequence "{name}" ({low}..{high})'
             raise errors.error(errors.OVERFLOW, message)
         counter.jumps = []
-        counter.last = number if is_called else formats.counter_before(self._call.engine, counter.sequence, number)
+        counter.last = (
+            number if is_called else format_compatibility.counter_before(self._call.engine, counter.sequence, number)
+        )
         if is_called:
             self._call.lane.taken |= {counter.name: number, _alias_key(counter.sequence): counter.name}
 

@@ -75,9 +75,9 @@ class Change:
         only filters the earlier states that the caller passes to ``found``."""
         namespace, has_batches = call.namespace(command.namespace), command.HasField("batch_size")
         if isinstance(command, pb.UpdateRowsCommand) and command.lease_ms:
-            from kvql_server.statements import jobs
+            from kvql_server.statements import queue_rules
 
-            await jobs.check_take(transaction, call, namespace)
+            await queue_rules.check_take(transaction, call, namespace)
         else:
             await call.access.existing(transaction, call.principal, namespace, WRITE)
         if has_batches and (call.request.queries or command.sources):

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from kvql_server.engines.disk import manifest
-from kvql_server.statements import formats
+from kvql_server.statements import format_compatibility
 
 import kvql
 
@@ -91,7 +91,7 @@ def test_a_repeated_statement_follows_its_table(two: Any) -> None:
 
 
 def test_a_folder_of_an_older_format_gets_no_constraint(two: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(formats, "CONSTRAINTS", manifest.FORMAT + 1)
+    monkeypatch.setattr(format_compatibility, "CONSTRAINTS", manifest.FORMAT + 1)
     with pytest.raises(kvql.Error, match="55006"):
         two[0].execute(REFERENCE)
 

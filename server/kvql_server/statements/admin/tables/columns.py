@@ -27,7 +27,7 @@ from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.decoding import decoded
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import rules_of
-from kvql_server.statements import formats
+from kvql_server.statements import format_compatibility
 from kvql_server.statements.admin.tables import (
     column_changes,
     constraints,
@@ -89,7 +89,7 @@ async def _constant(schema: Schema, table: str, field: Field) -> str:
         return ""
     default = partial(declared.default_of, replace(field, not_null=False), schema.transaction.time, schema.zone)
     piece = await aside(schema.call.work, costs([expression]), default)
-    row = formats.check_row(schema.call.engine, [field], Json.dump({field.name: piece}))
+    row = format_compatibility.check_row(schema.call.engine, [field], Json.dump({field.name: piece}))
     if narrow := narrow_columns(table, (field,), schema.dialect):  # the rows may get this value without being written
         narrow.report((row,), (), schema.notices)
     text = bytes(row_rewrites.member(piece)).decode()

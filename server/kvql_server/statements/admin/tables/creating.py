@@ -36,10 +36,10 @@ async def table(transaction: Transaction, call: Call) -> Result:
         await _number_rows(schema, name)
     if command.queue:
         from kvql.compiler import queues
-        from kvql_server.statements import jobs
+        from kvql_server.statements import queue_rules
         from kvql_server.statements.admin import indexes
 
-        await indexes.create(transaction, jobs.call_for(call, queues.index(name)))
+        await indexes.create(transaction, queue_rules.call_for(call, queues.index(name)))
     return schema.result()
 
 

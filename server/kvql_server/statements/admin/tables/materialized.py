@@ -25,7 +25,7 @@ from kvql_server.catalog.auth import Principal
 from kvql_server.catalog.records import Dropped, Namespace
 from kvql_server.request.context import Call
 from kvql_server.sql.planning.table_opening import STAR
-from kvql_server.statements import formats
+from kvql_server.statements import format_compatibility
 from kvql_server.statements.admin import options
 from kvql_server.statements.admin.tables import fields, views
 from kvql_server.statements.admin.tables.row_rewrites import members_of
@@ -45,7 +45,7 @@ async def create(schema: Schema) -> Result:
     call = schema.call
     command = call.request.create_view
     name = command.name
-    formats.require(call.engine, formats.VIEWS)
+    format_compatibility.require(call.engine, format_compatibility.VIEWS)
     request, named = views.query_of(call)
     if any(map(is_temporary, [name, *named])):
         raise errors.error(errors.NOT_SUPPORTED, "materialized views must not use temporary tables or views")

@@ -24,7 +24,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model import common_errors
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.library.environment import rules_of
-from kvql_server.statements import formats
+from kvql_server.statements import format_compatibility
 from kvql_server.statements.admin.tables.catalog_lookup import Directory
 from kvql_server.transaction import Transaction
 
@@ -80,7 +80,7 @@ class Schema:
 
     def check_format(self) -> None:
         """Raise 55006 if an older release, which would ignore the new parts of the catalog, can write to the store."""
-        formats.require(self.call.engine, formats.CONSTRAINTS)
+        format_compatibility.require(self.call.engine, format_compatibility.CONSTRAINTS)
 
     # ── records ───────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -20,7 +20,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model import common_errors
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions import encoding
-from kvql_server.statements import formats
+from kvql_server.statements import format_compatibility
 from kvql_server.statements.admin import dropped, options
 from kvql_server.statements.admin.tables.schema import INVALID_DEFINITION, VIEW, Schema, kind_of, wrong_kind
 from kvql_server.transaction import Transaction
@@ -122,7 +122,7 @@ def check_options(schema: Schema, record: Namespace) -> None:
         return
     from kvql_server.sql.ddl_printing.updatable import obstacle
 
-    formats.require(schema.call.engine, formats.VIEWS)
+    format_compatibility.require(schema.call.engine, format_compatibility.VIEWS)
     for at, (option, _, value) in enumerate(given):
         if value not in _OPTIONS[option]:
             raise errors.error(errors.INVALID, f'invalid value for option "{option}": {value}')
@@ -232,7 +232,7 @@ async def _readers(schema: Schema, table: str) -> list[tuple[str, Namespace, Vie
 async def follow_table(schema: Schema, old: str, new: str) -> None:
     """Let the views of a table follow it to another name. Call this before its record moves."""
     for name, record, view in await _readers(schema, old):
-        formats.require(schema.call.engine, formats.VIEWS)
+        format_compatibility.require(schema.call.engine, format_compatibility.VIEWS)
         reads = [new if one == old else one for one in view.reads]
         schema.put(name, record.with_query(view_names.with_tables(view, reads)))
 
@@ -244,7 +244,7 @@ async def follow_columns(schema: Schema, table: str, before: Sequence[Field]) ->
     for name, record, view in await _readers(schema, table):
         followed = view_names.with_columns(view, view.reads.index(table), old, new)
         if followed.columns:
-            formats.require(schema.call.engine, formats.VIEWS)
+            format_compatibility.require(schema.call.engine, format_compatibility.VIEWS)
         schema.put(name, record.with_query(followed))
 
 

@@ -15,7 +15,7 @@ from kvql_server.catalog.records import NAMESPACE, NEVER_RESTORED, PUBLIC, SEQUE
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.model.sameness import is_same_value
-from kvql_server.statements import jobs
+from kvql_server.statements import queue_rules
 from kvql_server.statements.admin import dropped, grants
 from kvql_server.statements.admin.options import read_lag_notices
 from kvql_server.statements.admin.tables import column_changes, columns
@@ -152,7 +152,7 @@ class Installation:
         owner = await schema.catalog.user(transaction, record.owner)
         if not schema.call.principal.local and (owner is None or owner.id != record.owner_id):
             record = replace(record, owner=user.name, owner_id=user.id)
-        self._report.notices += jobs.notices_after_drop(name, record)
+        self._report.notices += queue_rules.notices_after_drop(name, record)
         self._report.notices += read_lag_notices(name, record)
         lost = [grants.written(grant, name, record, "") for grant in record.grants]
         if PUBLIC in record.options:

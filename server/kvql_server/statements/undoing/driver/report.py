@@ -17,7 +17,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.request.context import Call
-from kvql_server.statements.jobs import may_run_again
+from kvql_server.statements.queue_rules import may_run_again
 from kvql_server.statements.undoing.driver.recording import Unreverted
 from kvql_server.statements.undoing.findings import Certainty, Findings, Group, Section, skipped_remark
 

@@ -23,7 +23,7 @@ from kvql_server.request.key_rule import rule_of
 from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.request.value_rule import value_rule
 from kvql_server.statements.admin.tables.schema import Schema
-from kvql_server.statements.jobs import RevivedJobs
+from kvql_server.statements.queue_rules import RevivedJobs
 from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog.catalogs import Relation, Sides, open_table
 from kvql_server.statements.undoing.driver.commits import Commits

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from kvql_server.engines.disk import manifest
-from kvql_server.statements import formats
+from kvql_server.statements import format_compatibility
 
 import kvql
 
@@ -26,7 +26,7 @@ def test_a_new_kind_of_value_is_refused(tmp_path: Path, monkeypatch: pytest.Monk
     with kvql.connect(tmp_path, autocommit=True) as connection:
         connection.executescript("CREATE TABLE t (x float, day date, length interval, days date[], note text); USE t")
         with monkeypatch.context() as older:
-            older.setattr(formats, "ROW_VALUES", manifest.FORMAT + 1)
+            older.setattr(format_compatibility, "ROW_VALUES", manifest.FORMAT + 1)
             connection.execute("INSERT INTO t VALUES (1.5, '2026-01-02', '36 hours', '{2026-01-02}', 'infinity')")
             before = connection.execute("SELECT value FROM t").fetchall()
             with pytest.raises(kvql.Error, match="55006"):

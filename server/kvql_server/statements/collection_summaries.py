@@ -1,4 +1,4 @@
-"""Replace the heads in a result by their summaries, and add a notice.
+"""Replace the stored heads of collections in a result with their summaries, and add a notice.
 
 Inside a statement, a head keeps its mark, so that no write can copy it. It loses the mark only here.
 """

@@ -1,4 +1,5 @@
-"""The few rules by which a queue differs from any other table. ``kvql.compiler.queues`` has its statements."""
+"""Define the few rules in which a job queue differs from any other table. ``kvql.compiler.queues`` has its
+statements."""
 
 from __future__ import annotations
 

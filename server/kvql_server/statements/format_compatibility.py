@@ -1,4 +1,4 @@
-"""Keep new kinds of data out of a folder that a program of an older release still has open.
+"""Keep new kinds of data out of a folder that a process of an older release still has open.
 
 A store gets the present format when it is opened, and older releases then refuse it. The one exception is a folder that
 several programs share: it keeps its format until all of them have closed it.
