@@ -203,7 +203,7 @@ class Loops:
         """Write the code for the queries of a set operation, and return the variables with their rows."""
         sides = [self.rows(*side) for side in operator.sides]
         for column, mixed in operator.mixed.items():
-            from kvql_server.statements.prepared.codegen_surprises import check_sides
+            from kvql_server.statements.prepared.codegen_type_checks import check_sides
 
             check = self._code.bind(partial(check_sides, mixed.comparison, column))
             self._code.add(f"{check}(skipped, {', '.join(sides)})")
@@ -326,7 +326,7 @@ class Loops:
                 continue  # the constant is neither a number nor a numeric string
             kinds = sought if field.constants is None else f"{code.known(field.constants)}.kinds()"
             if kinds:
-                from kvql_server.statements.prepared.codegen_surprises import IndexCheck
+                from kvql_server.statements.prepared.codegen_type_checks import IndexCheck
 
                 check = code.bind(IndexCheck(field.comparison, position).check)
                 lookup = f"{check}(io, {self._storage(scan)}, {lookup}, {kinds}, skipped)"
@@ -414,7 +414,7 @@ class Loops:
                 code.add(f"{table}.setdefault({self._key(right)}, []).append({_names(slots)})")
                 code.add(*[f"{table}_{at}.append({one.slots[1].variable})" for at, one in enumerate(join.mixed)])
             for at, mixed in enumerate(join.mixed):
-                from kvql_server.statements.prepared.codegen_surprises import HashedColumn
+                from kvql_server.statements.prepared.codegen_type_checks import HashedColumn
 
                 code.add(f"{table}_{at} = {code.bind(partial(HashedColumn, mixed.comparison))}({table}_{at})")
         return slots
