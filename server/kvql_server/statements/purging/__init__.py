@@ -4,10 +4,10 @@ The history knows only keys. A row is one or more *lives*: the states of one key
 may have had other rows before and since, and these keep their history.
 
 1. ``statement`` finds the deleted rows that match, and deletes the present ones as DELETE does.
-2. ``lives`` reads their lives. ``plan`` adds those of the same rows: from before a restored deletion, and from before a
-   change of the primary key, which the facts of a row record. For rows without such a fact, ``moves`` compares values,
-   and ``abilities`` says what the statements of a commit allow. ``grown_hashes`` links a document to the collection
-   that it has become.
+2. ``row_lifetimes`` reads their lives. ``plan`` adds those of the same rows: from before a restored deletion, and from
+   before a change of the primary key, which the facts of a row record. For rows without such a fact, ``moves`` compares
+   values, and ``commit_key_effects`` says what the statements of a commit allow. ``grown_hashes`` links a document to
+   the collection that it has become.
 3. ``references`` follows foreign keys into the history of other tables.
 4. The commit has a mark for each key (``engines.erasures``). ``executor.commands.purging`` then waits for the files.
 

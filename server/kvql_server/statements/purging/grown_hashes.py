@@ -12,7 +12,7 @@ from kvql.values import Json
 from kvql_server.collections.heads import HASH, Head
 from kvql_server.model import commit_statement_format
 from kvql_server.model.validation import is_head
-from kvql_server.statements.purging.lives import Life, Past
+from kvql_server.statements.purging.row_lifetimes import Life, Past
 
 _GROWING: Final = frozenset({"HSET", "HMSET", "HSETNX", "HINCRBY", "HINCRBYFLOAT", "HDEL", commit_statement_format.CUT})
 _REMOVING: Final = frozenset({"DEL", "UNLINK", "FLUSHDB", "FLUSHALL", "RENAME", "RENAMENX", "MOVE", "COPY"})

@@ -17,7 +17,7 @@ from kvql_server.engines.erasures import Erasure
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model.validation import is_head
 from kvql_server.sql.expressions.access_path import Path
-from kvql_server.statements.purging.lives import Life, Past
+from kvql_server.statements.purging.row_lifetimes import Life, Past
 from kvql_server.transaction import Transaction
 
 

@@ -12,8 +12,8 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql_server.sql.history.row_facts import has_facts
 from kvql_server.sql.history.row_similarity import Likeness, Match, Matcher, Row
-from kvql_server.statements.purging.abilities import Abilities, abilities_of
-from kvql_server.statements.purging.lives import Past
+from kvql_server.statements.purging.commit_key_effects import Abilities, abilities_of
+from kvql_server.statements.purging.row_lifetimes import Past
 
 _LINK_BYTES: Final = 300
 

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator
 from kvql_server.engines.erasures import OWN_COMMIT, Erasure
 from kvql_server.sql.history.row_facts import Move
 from kvql_server.statements.purging import moves
-from kvql_server.statements.purging.abilities import Abilities, abilities_of
+from kvql_server.statements.purging.commit_key_effects import Abilities, abilities_of
 from kvql_server.statements.purging.grown_hashes import has_grown
-from kvql_server.statements.purging.lives import NOW, Cells, Life, Past, State
+from kvql_server.statements.purging.row_lifetimes import NOW, Cells, Life, Past, State
 
 
 class Plan:

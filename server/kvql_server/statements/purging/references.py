@@ -12,8 +12,8 @@ from typing import Any
 from kvql_server.catalog.records import CHECK, SET_DEFAULT, SET_NULL, Constraint, Namespace
 from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.statements.constraints.row_lookup import Table, Values, values_of
-from kvql_server.statements.purging.lives import NOW, Life, Past, State
 from kvql_server.statements.purging.plan import Plan
+from kvql_server.statements.purging.row_lifetimes import NOW, Life, Past, State
 
 
 class Referenced:

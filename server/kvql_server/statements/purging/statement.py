@@ -32,10 +32,10 @@ from kvql_server.sql.history import erased, read_digest_recording, retention
 from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.statements import constraints
 from kvql_server.statements.constraints.row_lookup import Table, table_of
-from kvql_server.statements.purging import outcomes, references
-from kvql_server.statements.purging.lives import NOW, Life, Past
+from kvql_server.statements.purging import references, stored_results
 from kvql_server.statements.purging.members import MemberErasure, has_members
 from kvql_server.statements.purging.plan import Plan
+from kvql_server.statements.purging.row_lifetimes import NOW, Life, Past
 from kvql_server.statements.write.update_delete import Change
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import DELETED
@@ -240,7 +240,7 @@ class _Purge:
             if plan.past.name == self._name:  # a transaction may have looked for a key that has no row
                 keys.update(self._present.plan.scan.path.keys or ())
             await read_digest_recording.erase(transaction, plan.past.storage, keys)
-        await outcomes.erase(transaction, self._call, plans)
+        await stored_results.erase(transaction, self._call, plans)
         await erased.note(transaction)
 
     async def _mark_members(self, plan: Plan) -> None:

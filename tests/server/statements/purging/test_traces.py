@@ -6,7 +6,7 @@ import pytest
 from kvql_server.engines.base import DiskFailed, StoreFull
 from kvql_server.model.read_digests import key_token
 from kvql_server.sql.history import read_digest_recording
-from kvql_server.statements.purging import outcomes
+from kvql_server.statements.purging import stored_results
 
 import kvql
 from kvql import errors
@@ -229,7 +229,7 @@ def test_a_stored_result_that_quotes_a_row_is_erased(monkeypatch, value, copied,
         return con.execute(statement, idempotency_key=key).fetchall()
 
     if has_many_texts:
-        monkeypatch.setattr(outcomes, "_TEXTS_MAX", 1)
+        monkeypatch.setattr(stored_results, "_TEXTS_MAX", 1)
     with kvql.connect(":memory:", autocommit=True) as con:
         con.execute("PUT annika ?", [value])
         log("a", copied)

@@ -1,4 +1,5 @@
-"""Read the kept states of a table's keys, and divide them into lives."""
+"""Read the retained versions of a table's keys, and divide them into lifetimes (*lives*), each from an insertion to a
+deletion."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sum up what the statements of a commit can have done to the keys of one table."""
+"""Summarize what the statements of a commit may have done to the keys of one table."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import NamedTuple
 from kvql_server.catalog.records import first_name
 from kvql_server.engines.base import Summary
 from kvql_server.sql.history.recorded import statements_of, writes_to
-from kvql_server.statements.purging.lives import Past
+from kvql_server.statements.purging.row_lifetimes import Past
 
 
 class Abilities(NamedTuple):
