@@ -26,7 +26,7 @@ from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import Plan
 from kvql_server.sql.scans.explain import Stage, explained, measured
 from kvql_server.statements.read import planned
-from kvql_server.statements.read.sparse_fields import correct_hints, has_field
+from kvql_server.statements.read.metadata_name_hints import correct_hints, has_field
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.interfaces import SharedSnapshot
 

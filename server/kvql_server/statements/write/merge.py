@@ -31,7 +31,7 @@ from kvql_server.sql.planning.write_plans import MergePlan, SetPlan
 from kvql_server.sql.planning.writes import When, expressions_in, from_clause
 from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.statements.constraints import defaults
-from kvql_server.statements.read.sparse_fields import correct_hints
+from kvql_server.statements.read.metadata_name_hints import correct_hints
 from kvql_server.statements.write import insert
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.applying import Applier

@@ -25,7 +25,7 @@ from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.write_plans import ChangePlan
 from kvql_server.sql.planning.writes import from_clause
 from kvql_server.sql.scans.explain import Stage, explained, with_totals
-from kvql_server.statements.read.sparse_fields import correct_hints
+from kvql_server.statements.read.metadata_name_hints import correct_hints
 from kvql_server.statements.write import batches
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.applying import Applier
