@@ -24,7 +24,7 @@ VARYING: frozenset[type] = frozenset(
     {ast.ShowSessions, ast.ShowStatus, ast.ShowSettings, ast.CancelSession, ast.ShowHistory}
 )
 """Statements whose output is different each time. Their tests are
-``tests/server/statements/admin/test_show_sessions.py``, ``tests/server/statements/timeline`` and
+``tests/server/statements/admin/test_show_sessions.py``, ``tests/server/statements/show_history`` and
 ``tests/server/frontends/http/test_metrics.py``."""
 
 

@@ -139,7 +139,7 @@ HANDLERS: Final[dict[str | None, Handler]] = {
     "writing_select": Handler("read.select", "select", has_effects=True, needs_counters=True, reports_tables=True),
     "restore": Handler("write.restore", "restore", commits="batches", reports_tables=True),
     "restore_revision": Handler("undoing.driver.statement", "restore_revision", handles_modes=True, checks_rows=True),
-    "show_history": Handler("timeline.statement", "show"),
+    "show_history": Handler("show_history.statement", "show"),
     "show_diff": Handler("diff.statement", "show"),
     "assertion": Handler("read.assertions", "check"),
     "watch": Handler("read.watch", "watch"),

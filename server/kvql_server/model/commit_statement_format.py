@@ -77,7 +77,8 @@ BY_KEY: Final = "/"
 IN_TRANSACTION: Final = "["
 """A whole word: the commit was a transaction. It is left out if the client's reads show that already."""
 CALL: Final = "("
-"""The commit belongs to a bulk call (``timeline.calls``). The word has the call's ID and an earlier revision."""
+"""The commit belongs to a bulk call (``show_history.bulk_call_grouping``). The word has the call's ID and an earlier
+revision."""
 # whole words, with paths of ``sql.history.recorded_reads``, for writes that have no plan
 OWN_KEYS: Final = READS_OWN + "x"
 """The write depends on whether the keys existed that its commit has written."""

@@ -46,7 +46,7 @@ def _is_among(builder: Builder, selected: set[int]) -> Item:
 
 
 def _define_state(name: str, description: str) -> None:
-    """Define a function without arguments that tests a commit. ``timeline.condition`` must have a finder for it."""
+    """Define a function without arguments that tests a commit. ``show_history.condition`` must have a finder for it."""
 
     def translate(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
         _check_place(builder, name, f"{name}()")

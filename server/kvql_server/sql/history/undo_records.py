@@ -2,7 +2,7 @@
 
 The record is one of the commit's statement lines, so it expires with the commit. It holds revisions and the names of
 storages, but no keys or fields, because PURGE doesn't rewrite these lines. Details about a single row belong to that
-row's facts (``model.write_metadata.remainders``). ``statements.timeline.undone`` combines the two.
+row's facts (``model.write_metadata.remainders``). ``statements.show_history.undone`` combines the two.
 """
 
 from __future__ import annotations

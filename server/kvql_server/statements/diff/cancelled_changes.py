@@ -19,7 +19,7 @@ from kvql_server.collections.layout import SEPARATOR
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Compacted, Summary, members_storage
 from kvql_server.model.validation import is_head
 from kvql_server.statements.diff.revisions import CatalogChanges
-from kvql_server.statements.timeline.sight import Sight, Table
+from kvql_server.statements.show_history.history_visibility import Sight, Table
 
 STEPS_MAX = 100_000
 """Limits the time and memory of the search. A commit, a changed field and 1,000 bytes of a value are one step each."""

@@ -31,7 +31,7 @@ from kvql_server.statements.diff.cancelled_changes import ReversalSearch
 from kvql_server.statements.diff.definitions import Redefinition
 from kvql_server.statements.diff.pairs import Candidate, States, candidates
 from kvql_server.statements.diff.revisions import CatalogChanges, Run, check_numbers, has_same_columns, states_of
-from kvql_server.statements.timeline.sight import Sight, Table
+from kvql_server.statements.show_history.history_visibility import Sight, Table
 from kvql_server.statements.undoing.driver.selection import Selection
 from kvql_server.transaction import Transaction
 

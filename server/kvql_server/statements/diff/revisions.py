@@ -17,7 +17,7 @@ from kvql_server.sql.operators.tables import Table
 from kvql_server.statements.diff import definitions
 from kvql_server.statements.diff.definitions import Named, Redefinition
 from kvql_server.statements.diff.pairs import Span, States
-from kvql_server.statements.timeline import sight
+from kvql_server.statements.show_history import history_visibility
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.converted import as_it_was
 
@@ -37,7 +37,11 @@ class Run(NamedTuple):
 
 
 def states_of(
-    transaction: Transaction, visible: sight.Sight, table: sight.Table, run: Run, closing: ExitStack
+    transaction: Transaction,
+    visible: history_visibility.Sight,
+    table: history_visibility.Table,
+    run: Run,
+    closing: ExitStack,
 ) -> States:
     """Open a table before and after some commits. ``closing`` closes both states."""
     call = visible.call
@@ -62,7 +66,7 @@ def states_of(
 class CatalogChanges:
     """The changes of the catalog between two revisions."""
 
-    def __init__(self, visible: sight.Sight, before: int, last: int) -> None:
+    def __init__(self, visible: history_visibility.Sight, before: int, last: int) -> None:
         self._sight = visible
         self._before = before
         self._last = last
@@ -72,7 +76,7 @@ class CatalogChanges:
         dropped namespace stay in the storage, so the history of the storage does not show this."""
 
     @classmethod
-    async def read(cls, visible: sight.Sight, before: int, last: int) -> Self:
+    async def read(cls, visible: history_visibility.Sight, before: int, last: int) -> Self:
         made = cls(visible, before, last)
         oldest, _ = await visible.call.engine.find_oldest(SYSTEM_NAMESPACE)
         if oldest < last:
@@ -110,14 +114,14 @@ class CatalogChanges:
 class Commits:
     """The commits from ``first`` to ``last``. Call ``prepare`` first."""
 
-    def __init__(self, transaction: Transaction, visible: sight.Sight, first: int, last: int) -> None:
+    def __init__(self, transaction: Transaction, visible: history_visibility.Sight, first: int, last: int) -> None:
         check_numbers(first, last, transaction.revision)
         self._transaction = transaction
         self._sight = visible
         self._call = visible.call
         self._before = first - 1
         self._last = last
-        self._tables: list[sight.Table] = []
+        self._tables: list[history_visibility.Table] = []
         self._storages: list[str] | None = None
         """For a single commit that has recorded them: its storages, if they are several."""
         self._catalog = CatalogChanges(visible, self._before, last)
@@ -127,7 +131,7 @@ class Commits:
         """Find the changed namespaces, and name those whose history has ended. Raise 72000 if there are no others."""
         self._catalog = await CatalogChanges.read(self._sight, self._before, self._last)
         self.redefinitions = await self._catalog.redefinitions()
-        ended: list[tuple[sight.Table, int]] = []
+        ended: list[tuple[history_visibility.Table, int]] = []
         erased_changes = 0
         for table in sorted(self._sight.tables.values(), key=lambda one: (one.name, one.since)):
             await self._call.work.turn()
@@ -164,10 +168,10 @@ class Commits:
             yield states_of(self._transaction, self._sight, table, run, opened)
             opened.close()
 
-    def _start(self, table: sight.Table) -> int:
+    def _start(self, table: history_visibility.Table) -> int:
         return max(self._before, table.since)
 
-    async def _is_written(self, table: sight.Table) -> bool:
+    async def _is_written(self, table: history_visibility.Table) -> bool:
         async for page in self._sight.snapshot.commits(table.storage, self._start(table), self._last):
             await self._call.work.turn()
             if page:
@@ -176,7 +180,7 @@ class Commits:
                 return True
         return False
 
-    async def _count_erased(self, table: sight.Table) -> int:
+    async def _count_erased(self, table: history_visibility.Table) -> int:
         count = 0
         if table.reach is None and await erased.last(self._transaction) > self._before:
             async for page in self._sight.snapshot.commits(table.storage, self._start(table), self._last):

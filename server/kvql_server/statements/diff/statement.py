@@ -28,7 +28,7 @@ from kvql_server.statements.diff.revisions import Commits, has_same_columns
 from kvql_server.statements.diff.rows import Compared, DiffRows
 from kvql_server.statements.diff.uncommitted import Uncommitted
 from kvql_server.statements.read.history_columns import OF_DIFF
-from kvql_server.statements.timeline.sight import Sight
+from kvql_server.statements.show_history.history_visibility import Sight
 from kvql_server.transaction import Transaction
 
 

@@ -27,7 +27,7 @@ something must be skipped that was merged already, it is *withdrawn*: the writes
 again without it. ``side_effects.together`` and ``side_effects.moves`` withdraw whatever is safe only together with it.
 
 After the last part, ``driver.recording`` records what was reverted, and ``side_effects.readers`` reports the commits
-that read a wrong value. The next undo replays these records (``timeline.undone``), and leaves those changes out.
+that read a wrong value. The next undo replays these records (``show_history.undone``), and leaves those changes out.
 ``driver.redos`` does the same for an undo of an undo, if the original commits have been undone again since.
 If an earlier undo has dealt with the same row as this one (``driver.earlier_undos``), ``values.reopening`` merges the
 changes of both again, so that the result doesn't depend on the order of the steps.

@@ -10,7 +10,7 @@ from random import Random
 import pytest
 from kvql_server.catalog.auth import Principal
 from kvql_server.executor import step
-from kvql_server.statements.timeline.undone import Replay
+from kvql_server.statements.show_history.undone import Replay
 from kvql_server.system.accounts import Account
 
 from kvql.errors import Error

@@ -22,7 +22,7 @@ from kvql_server.model import commit_statement_format
 from kvql_server.request.context import Call
 from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.sql.history import erased, retention
-from kvql_server.statements.timeline.undone import Reverted
+from kvql_server.statements.show_history.undone import Reverted
 from kvql_server.statements.undoing.catalog import catalogs
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id, Relation, Sides
 from kvql_server.statements.undoing.catalog.labels import Renamings

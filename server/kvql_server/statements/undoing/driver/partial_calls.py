@@ -1,4 +1,5 @@
-"""Warn if an undo covers only some of the commits that one bulk call has made (see ``timeline.calls``)."""
+"""Warn if an undo covers only some of the commits that one bulk call has made (see
+``show_history.bulk_call_grouping``)."""
 
 from __future__ import annotations
 
@@ -11,9 +12,9 @@ from kvql.errors import DOUBT, Reason
 from kvql.language.names import counted
 from kvql.result import Notice
 from kvql_server.model.commit_statement_format import call_of
-from kvql_server.statements.timeline.calls import commits_of
-from kvql_server.statements.timeline.sight import Sight
-from kvql_server.statements.timeline.undone import Replay
+from kvql_server.statements.show_history.bulk_call_grouping import commits_of
+from kvql_server.statements.show_history.history_visibility import Sight
+from kvql_server.statements.show_history.undone import Replay
 from kvql_server.statements.undoing.driver import advice
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Report

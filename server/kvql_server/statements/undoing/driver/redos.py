@@ -22,8 +22,8 @@ from kvql import errors
 from kvql.errors import Reason
 from kvql.language.names import listed
 from kvql.result import Notice
-from kvql_server.statements.timeline.sight import Sight
-from kvql_server.statements.timeline.undone import Replay, Reverted
+from kvql_server.statements.show_history.history_visibility import Sight
+from kvql_server.statements.show_history.undone import Replay, Reverted
 from kvql_server.transaction.write_set import WriteSet
 
 _REVISION_BYTES: Final = 80

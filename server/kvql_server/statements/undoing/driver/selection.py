@@ -31,10 +31,10 @@ from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.history import retention
 from kvql_server.sql.history.undo_records import UndoRecord
 from kvql_server.statements.read.history_columns import ERASED, ORIGIN, TOTALS
-from kvql_server.statements.timeline.commits import Commit, described, fullest
-from kvql_server.statements.timeline.condition import Condition, inputs_of
-from kvql_server.statements.timeline.sight import Sight, Table
-from kvql_server.statements.timeline.undone import Replay, Reverted, is_undo
+from kvql_server.statements.show_history.commits import Commit, described, fullest
+from kvql_server.statements.show_history.condition import Condition, inputs_of
+from kvql_server.statements.show_history.history_visibility import Sight, Table
+from kvql_server.statements.show_history.undone import Replay, Reverted, is_undo
 from kvql_server.statements.undoing.driver.redos import RedoCheck
 from kvql_server.transaction import Transaction
 

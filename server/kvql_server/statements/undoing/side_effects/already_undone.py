@@ -1,7 +1,7 @@
 """Recognize the later commits that are already undone, so that the report doesn't ask the user to check them.
 
-``timeline.undone`` has the exact answer, but it reads every commit since the mistake, and a small undo must stay fast.
-This module only looks at the commits that the report reads anyway. In doubt, a commit counts as being in effect.
+``show_history.undone`` has the exact answer, but it reads every commit since the mistake, and a small undo must stay
+fast. This module only looks at the commits that the report reads anyway. In doubt, a commit counts as being in effect.
 """
 
 from __future__ import annotations

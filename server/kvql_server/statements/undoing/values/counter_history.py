@@ -1,7 +1,7 @@
 """Track the fields of one pair that COUNTERS names, so that no amount is subtracted twice.
 
 Subtraction is not idempotent. If a mistake added 30 and an earlier undo has subtracted it, running the same undo again
-must leave the number alone. A condition or a range never selects such a change (``timeline.undone``). This module
+must leave the number alone. A condition or a range never selects such a change (``show_history.undone``). This module
 covers the remaining cases: a single revision, an earlier undo by a release that kept no record, and a pair that
 ``RESTORE … AS OF`` has taken back to a time before the mistake.
 """

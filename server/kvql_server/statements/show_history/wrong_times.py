@@ -1,4 +1,4 @@
-"""Find out whether a condition on commits depends on times that a wrong clock has falsified.
+"""Find out whether a condition on commits depends on timestamps from a clock that was wrong.
 
 A commit that was made during ``Engine.period_ahead`` is dated at the end of that period, but could have been made at
 any moment in it. So a condition is only reliable if it treats all these moments alike::

@@ -29,8 +29,8 @@ from kvql_server.model.write_metadata import ALL_EXCEPT, ALL_FIELDS, NO_FIELDS, 
 from kvql_server.sql.history import undo_records
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.sql.history.undo_records import UndoRecord
-from kvql_server.statements.timeline.sight import Sight
-from kvql_server.statements.timeline.uncovered import DELETED, UncoveredChanges
+from kvql_server.statements.show_history.history_visibility import Sight
+from kvql_server.statements.show_history.legacy_undo_status import DELETED, UncoveredChanges
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.write_set import WriteSet
 

@@ -1,8 +1,8 @@
 """List the commits of a store: SHOW HISTORY.
 
-The engine keeps a history for each storage, and one for the definitions. ``merging`` joins them by revision. ``sight``
-decides what the user may see, ``commits`` describes one commit, and ``condition`` tests WHERE, with the ``keys`` of a
-commit if it names them.
+The engine keeps a history for each storage, and one for the definitions. ``merging`` joins them by revision.
+``history_visibility`` decides what the user may see, ``commits`` describes one commit, and ``condition`` tests WHERE,
+with the ``keys`` of a commit if it names them.
 
 ``sql.history.statement_text`` prints each request that writes, without its values. The text comes from the request, so
 a client cannot forge it, and a prepared statement prints it once. The engine keeps it with the history of each changed
@@ -15,9 +15,9 @@ for undo and PURGE. The statements have facts too, among them the paths that the
 finds some in the request, and ``sql.planning.write_column_usage`` the others in the plan. ``recorded`` parses only the
 texts of older releases. ``row_similarity`` compares a deleted row with an inserted one.
 
-There is no second log of commits. ``statements.timeline`` merges the histories of the namespaces that the user may read
-with that of the definitions. So a commit ends with these histories, and a history is read only when the list reaches
-its newest commit. For a condition on a few keys, ``timeline.keys`` reads their history, and the other commits are
-skipped. A text that names a purged table is hidden at once, but stays on the disk with the history of the other tables
-that its commit changed.
+There is no second log of commits. ``statements.show_history`` merges the histories of the namespaces that the user may
+read with that of the definitions. So a commit ends with these histories, and a history is read only when the list
+reaches its newest commit. For a condition on a few keys, ``show_history.keys`` reads their history, and the other
+commits are skipped. A text that names a purged table is hidden at once, but stays on the disk with the history of the
+other tables that its commit changed.
 """

@@ -28,7 +28,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Summary
 from kvql_server.engines.definitions import ERASED_KEY
 from kvql_server.engines.entries import Meta
 from kvql_server.model import commit_statement_format
-from kvql_server.statements.timeline.sight import Sight, Table
+from kvql_server.statements.show_history.history_visibility import Sight, Table
 
 ERASED_TABLE: Final = "(table)"
 """Stands in ``Commit.changes`` for a table that was erased, because its name was erased with it."""

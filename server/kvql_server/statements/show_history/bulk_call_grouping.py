@@ -14,8 +14,8 @@ from typing import Final
 
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Summary
 from kvql_server.model.commit_statement_format import call_of
-from kvql_server.statements.timeline.commits import described
-from kvql_server.statements.timeline.sight import Sight
+from kvql_server.statements.show_history.commits import described
+from kvql_server.statements.show_history.history_visibility import Sight
 
 _RECONNECT_GAP: Final = 10_000
 """How many revisions before its start a call is searched for. After a reconnect, the server records a new start."""

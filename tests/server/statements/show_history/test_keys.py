@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from kvql_server.statements.timeline import keys, statement
+from kvql_server.statements.show_history import keys, statement
 
 import kvql
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from kvql_server.engines.disk import manifest
-from kvql_server.statements.timeline import statement
+from kvql_server.statements.show_history import statement
 
 import kvql
 import kvql.aio

@@ -45,10 +45,10 @@ from kvql_server.sql.functions.history import (
 from kvql_server.sql.history.as_of import doubt_time
 from kvql_server.sql.scans.row_keys import key_of
 from kvql_server.statements.read.history_columns import ERASED, FIELDS, KEY, TOTALS
-from kvql_server.statements.timeline import calls, undone, unreviewed, wrong_times
-from kvql_server.statements.timeline.commits import Commit
-from kvql_server.statements.timeline.keys import Changed, Keys, PrimaryKey
-from kvql_server.statements.timeline.sight import Sight
+from kvql_server.statements.show_history import bulk_call_grouping, undone, unreviewed, wrong_times
+from kvql_server.statements.show_history.commits import Commit
+from kvql_server.statements.show_history.history_visibility import Sight
+from kvql_server.statements.show_history.keys import Changed, Keys, PrimaryKey
 from kvql_server.transaction import Transaction
 
 _LOWER: Final = (pb.OP_EQ, pb.OP_GT, pb.OP_GE)
@@ -131,7 +131,7 @@ class Condition:
             selected.update(revisions)
             self.notices += notices
         for revision, selected in self._calls.items():
-            selected.update(await calls.same_call(sight, revision))
+            selected.update(await bulk_call_grouping.same_call(sight, revision))
         required = [self._affected[arguments] for arguments in self._required]
         required += [self._calls[revision] for revision, _ in self._required_calls]
         if self._only_unreviewed and UNREVIEWED in self._states:

@@ -20,11 +20,11 @@ from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.statements.read.history_columns import columns
-from kvql_server.statements.timeline.commits import Commit, described
-from kvql_server.statements.timeline.condition import EVER, Condition
-from kvql_server.statements.timeline.keys import primary_key_of
-from kvql_server.statements.timeline.merging import Merged
-from kvql_server.statements.timeline.sight import Sight
+from kvql_server.statements.show_history.commits import Commit, described
+from kvql_server.statements.show_history.condition import EVER, Condition
+from kvql_server.statements.show_history.history_visibility import Sight
+from kvql_server.statements.show_history.keys import primary_key_of
+from kvql_server.statements.show_history.merging import Merged
 from kvql_server.transaction import Transaction
 
 _PAGE: Final = 32

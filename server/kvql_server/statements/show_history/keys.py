@@ -13,8 +13,8 @@ from kvql_server.engines.base import Removed
 from kvql_server.engines.row_layouts import Conversion
 from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.history.primary_keys import only
-from kvql_server.statements.timeline.commits import Commit
-from kvql_server.statements.timeline.sight import Sight, Table
+from kvql_server.statements.show_history.commits import Commit
+from kvql_server.statements.show_history.history_visibility import Sight, Table
 from kvql_server.transaction import Transaction
 
 _STATES_MAX: Final = 50_000

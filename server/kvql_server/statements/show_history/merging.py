@@ -1,4 +1,4 @@
-"""Read the commits of several storages as one sequence, newest first."""
+"""Merge the commits of several namespaces' storages into one sequence, newest first."""
 
 from __future__ import annotations
 
