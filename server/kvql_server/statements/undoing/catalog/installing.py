@@ -20,7 +20,7 @@ from kvql_server.statements.admin import dropped, grants
 from kvql_server.statements.admin.options import read_lag_notices
 from kvql_server.statements.admin.tables import column_changes, columns
 from kvql_server.statements.admin.tables.schema import Schema, index_id, named
-from kvql_server.statements.undoing.catalog import differences, labels, sequences
+from kvql_server.statements.undoing.catalog import differences, enum_labels, sequences
 from kvql_server.statements.undoing.catalog.catalogs import Id, Relation, open_table
 from kvql_server.statements.undoing.catalog.definitions import Target
 from kvql_server.statements.undoing.driver.commits import Commits
@@ -78,7 +78,9 @@ class Installation:
         open_table(transaction, table.name, table.record)
         past = await column_history.of(transaction, table.record)
         shape = cells.Shape(past, commits.last, past.fields_at(commits.last), table.record.fields)
-        shape.renamings = labels.of_columns(commits.renamed_after, labels.following(table.record, past, commits.last))
+        shape.renamings = enum_labels.of_columns(
+            commits.renamed_after, enum_labels.following(table.record, past, commits.last)
+        )
 
         def later_write(after: Entry | None, now: Entry) -> str:
             if target is None and not table.record.fields:

@@ -23,8 +23,7 @@ from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.sql import enum_uses
 from kvql_server.statements.admin.schemas import enum_label_renaming, enums, restoring
 from kvql_server.statements.admin.tables.schema import Schema
-from kvql_server.statements.undoing.catalog import catalogs
-from kvql_server.statements.undoing.catalog import labels as renamed
+from kvql_server.statements.undoing.catalog import catalogs, enum_labels
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id, Sides, open_table
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Conflict, Report
@@ -37,13 +36,13 @@ def _types_of(catalog: Definitions) -> dict[int, EnumType]:
     return {one.oid: one.named(name) for name, one in catalog.enums.items()}
 
 
-def _with_types(catalog: Definitions, types: Mapping[int, EnumType], renamings: renamed.Renamings) -> Definitions:
+def _with_types(catalog: Definitions, types: Mapping[int, EnumType], renamings: enum_labels.Renamings) -> Definitions:
     """Return a catalog whose tables have these definitions of their enums, and the new texts of their labels."""
     made = copy(catalog)
     made.live = dict(catalog.live)
     for id, relation in catalog.live.items() if types else ():
         if renamings:
-            made.live[id] = relation._replace(record=renamed.in_record(renamings, relation.name, relation.record))
+            made.live[id] = relation._replace(record=enum_labels.in_record(renamings, relation.name, relation.record))
         for oid, old in enum_uses.of_record(relation.record).items():
             if types.get(oid, old) != old:
                 made.live[id] = relation._replace(record=enum_uses.with_enum(made.live[id].record, old, types[oid]))
@@ -90,8 +89,8 @@ class SchemaUndo:
     def _show_target(self, now: Definitions) -> None:
         """Show the catalogs with the enums of the target, which ``now`` has already."""
         before, after, present = [catalog.enums.values() for catalog in self._catalogs]
-        self._commits.renamed_before = renamed.between(before, now.enums.values())
-        self._commits.renamed_after = renamed.between(after, present)
+        self._commits.renamed_before = enum_labels.between(before, now.enums.values())
+        self._commits.renamed_after = enum_labels.between(after, present)
         self._show(now, self._types.before | self._types.after | self._types.now | self._target)
 
     def _records(self, oid: int) -> list[EnumRecord | None]:

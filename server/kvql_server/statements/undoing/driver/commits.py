@@ -25,7 +25,7 @@ from kvql_server.sql.history import erased, retention
 from kvql_server.statements.show_history.undone import Reverted
 from kvql_server.statements.undoing.catalog import catalogs
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id, Relation, Sides
-from kvql_server.statements.undoing.catalog.labels import Renamings
+from kvql_server.statements.undoing.catalog.enum_labels import Renamings
 from kvql_server.statements.undoing.driver import lost
 from kvql_server.statements.undoing.driver.earlier_undos import EarlierUndos
 from kvql_server.statements.undoing.driver.selection import Part

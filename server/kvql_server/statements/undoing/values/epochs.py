@@ -9,7 +9,7 @@ from __future__ import annotations
 from kvql_server.catalog.records import NAMESPACE, Namespace, decode_entry
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Removed
 from kvql_server.model.permitted_key_ranges import prefix_end
-from kvql_server.statements.undoing.catalog import labels
+from kvql_server.statements.undoing.catalog import enum_labels
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.values.value_merge import Span
@@ -41,6 +41,6 @@ class Epochs:
         if self._catalog is None or self._catalog[0] != revision:
             self._catalog = revision, await commits.catalog_at(revision)
         catalog = self._catalog[1]
-        renamed = labels.between(catalog.enums.values(), commits.catalogs.now.enums.values())
+        renamed = enum_labels.between(catalog.enums.values(), commits.catalogs.now.enums.values())
         table = catalog.stored(id)
         return Span(revision, revision, renamed, renamed), table and table.record

@@ -27,7 +27,7 @@ from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.constraints import declared
 from kvql_server.statements.constraints.single_row_checks import completer
 from kvql_server.statements.undoing import findings
-from kvql_server.statements.undoing.catalog import labels
+from kvql_server.statements.undoing.catalog import enum_labels
 from kvql_server.statements.undoing.catalog.catalogs import Relation, Sides
 from kvql_server.statements.undoing.values import cells, counters, paths
 from kvql_server.statements.undoing.values.cells import VALUE, Cast, Cell, Cells, Shape
@@ -55,8 +55,8 @@ class Span(NamedTuple):
 
     before: int
     last: int
-    renamed_before: labels.Renamings
-    renamed_after: labels.Renamings
+    renamed_before: enum_labels.Renamings
+    renamed_after: enum_labels.Renamings
 
 
 class Documents:
@@ -227,9 +227,9 @@ class Rows(Documents):
         self._before = Shape(past, span.before, records.before.fields, target.fields)
         self._after = Shape(past, span.last, records.after.fields, target.fields)
         self._now = Shape(past, UNCOMMITTED, records.now.fields, target.fields)
-        following = labels.following(target, past, span.before)
-        self._before.renamings = labels.of_columns(span.renamed_before, following)
-        self._after.renamings = labels.of_columns(span.renamed_after, following)
+        following = enum_labels.following(target, past, span.before)
+        self._before.renamings = enum_labels.of_columns(span.renamed_before, following)
+        self._after.renamings = enum_labels.of_columns(span.renamed_after, following)
         self.alterations = {change.step.revision for change in past.changes}
         plain = [field.name for field in target.fields if not field.generated]
         self._compared = [name for name in plain if name in self._after.fields and name in self._now.fields]

@@ -1,4 +1,4 @@
-"""Give the earlier rows and definitions of an undo the present texts of their enums' labels."""
+"""Convert the enum labels in an undo's earlier rows and definitions to their current names."""
 
 from __future__ import annotations
 
