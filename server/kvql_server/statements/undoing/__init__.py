@@ -12,7 +12,7 @@ The code has four subpackages, and one module that they share:
     findings      defines everything that the report can say about a field, and ranks it
 
 Start reading at ``driver.statement``. With a WHERE, ``driver.selection`` chooses the commits and divides them into
-parts, which are undone newest first in one transaction. ``driver.part`` runs these phases for each part:
+parts, which are undone newest first in one transaction. ``driver.phase_runner`` runs these phases for each part:
 
 1. ``driver.commits`` finds what the commits changed, and ``driver.rights`` checks the user's privileges.
 2. ``catalog.definitions`` merges the catalog, and ``catalog.installing`` writes the result.

@@ -20,7 +20,7 @@ from kvql_server.statements.undoing.catalog import catalogs
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id
 from kvql_server.statements.undoing.driver import partial_calls, rights
 from kvql_server.statements.undoing.driver.commits import Commits
-from kvql_server.statements.undoing.driver.part import PartUndo
+from kvql_server.statements.undoing.driver.phase_runner import PartUndo
 from kvql_server.statements.undoing.driver.report import COLUMNS, Report, Withdrawn
 from kvql_server.statements.undoing.driver.selection import Part, Selection
 from kvql_server.statements.undoing.findings import Group
