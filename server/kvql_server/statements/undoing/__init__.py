@@ -18,9 +18,9 @@ parts, which are undone newest first in one transaction. ``driver.phase_runner``
 2. ``catalog.definitions`` merges the catalog, and ``catalog.installing`` writes the result.
 3. ``values.rows`` reads and writes the pairs. ``values.pairs`` decides about each pair, and ``values.paths`` about each
    field. They ask ``values.later`` what other commits have done since, and ``values.review`` judges their result.
-4. ``side_effects.dependencies`` checks the restored rows against other rows, and ``catalog.validating`` checks the
-   restored definitions.
-5. ``side_effects.leftovers`` counts the rows that stay wrong without a conflict.
+4. ``side_effects.constraint_conflicts`` checks the restored rows against other rows, and ``catalog.validating`` checks
+   the restored definitions.
+5. ``side_effects.rows_left_inconsistent`` counts the rows that stay wrong without a conflict.
 
 Each phase adds its conflicts and findings to ``driver.report``, from which ``driver.advice`` writes the error. If
 something must be skipped that was merged already, it is *withdrawn*: the writes are rolled back, and the phases start

@@ -11,7 +11,7 @@ from kvql_server.engines.entries import Entry, Meta
 from kvql_server.engines.hashtable.history_archive import encoding
 from kvql_server.executor import step
 from kvql_server.model import read_digests
-from kvql_server.statements.undoing.side_effects import wrong_values
+from kvql_server.statements.undoing.side_effects import taint_tracking
 from kvql_server.tools.content_hash import content_hash
 from kvql_server.transaction import read_digest, write_set
 
@@ -275,7 +275,7 @@ def test_a_less_certain_reader_makes_its_own_readers_less_certain(con):
 
 @pytest.mark.parametrize("keys_max", [0, 100])
 def test_reads_after_the_undo_are_right_until_the_undo_is_undone(con, monkeypatch, keys_max):
-    monkeypatch.setattr(wrong_values, "KEYS_MAX", keys_max)
+    monkeypatch.setattr(taint_tracking, "KEYS_MAX", keys_max)
     buy = OF_PEN if keys_max == 0 else f"SELECT * FROM products WHERE id = 'a:pen'; {SELL} 'a:pen'"
     wrong = commit(con, PRICE)
     before = read_and_write(con, buy)

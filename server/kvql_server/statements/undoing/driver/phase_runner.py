@@ -17,8 +17,8 @@ from kvql_server.statements.undoing.driver import advice, rights
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Again, Conflict, Refused, Report, Withdrawn
 from kvql_server.statements.undoing.findings import Group
-from kvql_server.statements.undoing.side_effects import leftovers, moves, together
-from kvql_server.statements.undoing.side_effects.dependencies import Dependencies
+from kvql_server.statements.undoing.side_effects import moves, rows_left_inconsistent, together
+from kvql_server.statements.undoing.side_effects.constraint_conflicts import Dependencies
 from kvql_server.statements.undoing.values.counters import Counters
 from kvql_server.statements.undoing.values.epochs import Epochs
 from kvql_server.statements.undoing.values.rows import PairUndo, Undos
@@ -152,8 +152,8 @@ class PartUndo:
             skipped = [*lost, *await self._copies.lost()] if report.skips else []
             await self._copies.keep([*skipped, *await self._copies.removed_by_others()])
             report.settle()
-        await leftovers.report_all(commits, report, {undo.id: undo for undo in tables}, target.relations)
-        report.outdated = leftovers.outdated_views(commits, target.relations)
+        await rows_left_inconsistent.report_all(commits, report, {undo.id: undo for undo in tables}, target.relations)
+        report.outdated = rows_left_inconsistent.outdated_views(commits, target.relations)
         await self._schemas.finish(report, names.values())
         live = commits.catalogs.now.live
         others = {id: name for id, name in self._schemas.tables.items() if id not in live or id in target.relations}

@@ -11,7 +11,7 @@ from kvql_server.model import read_digests
 from kvql_server.model.write_metadata import Path
 from kvql_server.sql.history import recorded_reads, retention
 from kvql_server.statements.undoing.driver.commits import Commits
-from kvql_server.statements.undoing.side_effects.wrong_values import WHOLE, Reading, WrongValues
+from kvql_server.statements.undoing.side_effects.taint_tracking import WHOLE, Reading, WrongValues
 
 _DIGEST_BYTES: Final = 100
 

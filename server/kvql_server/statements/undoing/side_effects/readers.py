@@ -1,8 +1,8 @@
 """Find the later commits that have read what a mistake had changed. An undo doesn't correct what they wrote.
 
 The commits are visited in their order. Each commit of the mistake makes the paths that it changed *wrong*
-(``wrong_values``). A later commit is *affected* if it has read a wrong path, and its own changes are then wrong too. It
-can have read a path in two ways: in a statement that writes, such as ``INSERT … SELECT``
+(``taint_tracking``). A later commit is *affected* if it has read a wrong path, and its own changes are then wrong too.
+It can have read a path in two ways: in a statement that writes, such as ``INSERT … SELECT``
 (``sql.history.recorded_reads``), or by returning it to its client (``client_reads``). An undo reports these commits,
 and ``affected_by()`` selects them.
 
@@ -38,8 +38,8 @@ from kvql_server.statements.undoing.driver.report import Report
 from kvql_server.statements.undoing.findings import Group
 from kvql_server.statements.undoing.side_effects.already_undone import AlreadyUndone, UndoIndex
 from kvql_server.statements.undoing.side_effects.client_reads import ClientReads
+from kvql_server.statements.undoing.side_effects.taint_tracking import WHOLE, Reading, Span, WrongValues, in_value
 from kvql_server.statements.undoing.side_effects.unchecked import UncheckedCommits
-from kvql_server.statements.undoing.side_effects.wrong_values import WHOLE, Reading, Span, WrongValues, in_value
 from kvql_server.statements.undoing.values import cells
 from kvql_server.transaction import Transaction
 

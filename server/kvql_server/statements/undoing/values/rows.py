@@ -29,8 +29,8 @@ from kvql_server.statements.undoing.catalog.catalogs import Relation, Sides, ope
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Conflict, Report
 from kvql_server.statements.undoing.findings import Findings
-from kvql_server.statements.undoing.side_effects.identities import Identities, unguarded
-from kvql_server.statements.undoing.side_effects.links import Links, Written
+from kvql_server.statements.undoing.side_effects.constraint_candidates import Links, Written
+from kvql_server.statements.undoing.side_effects.referenced_row_identity import Identities, unguarded
 from kvql_server.statements.undoing.values import cells, removals
 from kvql_server.statements.undoing.values.counters import Counters
 from kvql_server.statements.undoing.values.epochs import Epochs
@@ -288,7 +288,7 @@ class PairUndo:
         return self._last_before_expiry.get(key, last_undone)
 
     def _end_page(self) -> Collection[str]:
-        """Return the keys of the page that ``dependencies`` must check."""
+        """Return the keys of the page that ``constraint_conflicts`` must check."""
         affected = self._links.affected(self._recent)
         self.written.update(affected)
         self.written = scratch.lightened(self._transaction.writes, self.written)

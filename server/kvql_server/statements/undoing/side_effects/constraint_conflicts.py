@@ -16,8 +16,8 @@ from kvql_server.statements.constraints.earlier_duplicates import readmit
 from kvql_server.statements.constraints.row_lookup import Table, Values, row_of, table_of, values_of
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import NAMED_MAX, Conflict, Report
-from kvql_server.statements.undoing.side_effects.identities import Moment, unguarded
-from kvql_server.statements.undoing.side_effects.links import Written
+from kvql_server.statements.undoing.side_effects.constraint_candidates import Written
+from kvql_server.statements.undoing.side_effects.referenced_row_identity import Moment, unguarded
 from kvql_server.statements.undoing.values import cells
 from kvql_server.statements.undoing.values.rows import PairUndo, Undos
 from kvql_server.transaction.index_use import pages_of

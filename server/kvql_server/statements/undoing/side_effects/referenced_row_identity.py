@@ -1,4 +1,5 @@
-"""Decide whether a row is the one for which a reference was written. ``dependencies`` asks this."""
+"""Decide whether a row is still the one that a foreign key originally referenced. ``constraint_conflicts`` asks
+this."""
 
 from __future__ import annotations
 
@@ -9,7 +10,7 @@ from typing import NamedTuple
 from kvql_server.engines.base import Entry
 from kvql_server.statements.undoing.catalog.catalogs import Relation
 from kvql_server.statements.undoing.driver.commits import Commits
-from kvql_server.statements.undoing.side_effects.links import Written
+from kvql_server.statements.undoing.side_effects.constraint_candidates import Written
 from kvql_server.statements.undoing.values.pairs import PairMerge
 from kvql_server.statements.undoing.values.trails import Episode
 from kvql_server.statements.undoing.values.value_merge import Documents

@@ -1,4 +1,4 @@
-"""Choose the writes of an undo that ``dependencies`` must check against other rows."""
+"""Choose the writes of an undo that ``constraint_conflicts`` must check against other rows."""
 
 from __future__ import annotations
 
