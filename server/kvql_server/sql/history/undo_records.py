@@ -34,7 +34,7 @@ class UndoRecord:
     dropped: dict[str, set[int]]
     """For each storage whose table the undo has dropped, the commits that had defined the table."""
     reopened: set[int] = field(default_factory=set)
-    """The commits of earlier undos about which this one has decided again in some rows (``values.reopening``)."""
+    """The commits of earlier undos about which this one has decided again in some rows (``values.multi_step_undo``)."""
     clauses: set[str] = field(default_factory=set)
     """How each undo of the commit has resolved conflicts. Release 0.9 didn't record this, and never reopened a row."""
 

@@ -5,8 +5,8 @@
     9   RESTORE REVISION 7      finds the old value, and records 7 as undone
     10  RESTORE REVISION 8      made by 0.9, sets the state to 'held' again
 
-Today, undo 10 would reopen the row (``undoing.values.reopening``). The record of 0.9 doesn't say why undo 9 left the
-field alone, so the replay can only compare the values, and warn.
+Today, undo 10 would reopen the row (``undoing.values.multi_step_undo``). The record of 0.9 doesn't say why undo 9 left
+the field alone, so the replay can only compare the values, and warn.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ to the oldest, and an undo counts unless a newer one has reverted it::
 
 Usually this settles whole commits. If an undo has skipped rows of a table, or ``RESTORE … AS OF`` has taken rows back
 to a time before an undo, the same replay runs on the history of each row in that table. It also runs if an undo has
-reopened rows (``undoing.values.reopening``), because its decisions there replace those of the earlier undos.
+reopened rows (``undoing.values.multi_step_undo``), because its decisions there replace those of the earlier undos.
 """
 
 from __future__ import annotations

@@ -16,8 +16,9 @@ parts, which are undone newest first in one transaction. ``driver.phase_runner``
 
 1. ``driver.commits`` finds what the commits changed, and ``driver.rights`` checks the user's privileges.
 2. ``catalog.definitions`` merges the catalog, and ``catalog.installing`` writes the result.
-3. ``values.rows`` reads and writes the pairs. ``values.pairs`` decides about each pair, and ``values.paths`` about each
-   field. They ask ``values.later`` what other commits have done since, and ``values.review`` judges their result.
+3. ``values.namespace_undo`` reads and writes the pairs. ``values.pairs`` decides about each pair, and ``values.paths``
+   about each field. They ask ``values.later`` what other commits have done since, and ``values.merge_verification``
+   judges their result.
 4. ``side_effects.constraint_conflicts`` checks the restored rows against other rows, and ``catalog.validating`` checks
    the restored definitions.
 5. ``side_effects.rows_left_inconsistent`` counts the rows that stay wrong without a conflict.
@@ -29,6 +30,6 @@ again without it. ``side_effects.together`` and ``side_effects.moves`` withdraw 
 After the last part, ``driver.recording`` records what was reverted, and ``side_effects.readers`` reports the commits
 that read a wrong value. The next undo replays these records (``show_history.undone``), and leaves those changes out.
 ``driver.redos`` does the same for an undo of an undo, if the original commits have been undone again since.
-If an earlier undo has dealt with the same row as this one (``driver.earlier_undos``), ``values.reopening`` merges the
-changes of both again, so that the result doesn't depend on the order of the steps.
+If an earlier undo has dealt with the same row as this one (``driver.earlier_undos``), ``values.multi_step_undo`` merges
+the changes of both again, so that the result doesn't depend on the order of the steps.
 """

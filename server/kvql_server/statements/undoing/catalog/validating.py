@@ -22,7 +22,7 @@ from kvql_server.statements.undoing.catalog.catalogs import Id, Relation, open_t
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Conflict, Report
 from kvql_server.statements.undoing.values import cells
-from kvql_server.statements.undoing.values.rows import is_of_data
+from kvql_server.statements.undoing.values.namespace_undo import is_of_data
 
 
 class Validation:

@@ -1,6 +1,6 @@
 """Find the undos that were made between the selected commits and this statement.
 
-``values.reopening`` needs them, because such an undo has treated the selected commits as work that stays. Most
+``values.multi_step_undo`` needs them, because such an undo has treated the selected commits as work that stays. Most
 statements have none. Finding their records is cheap, but finding their revisions means reading every commit in between,
 so that waits until a row needs it.
 """

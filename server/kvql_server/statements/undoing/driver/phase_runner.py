@@ -20,8 +20,8 @@ from kvql_server.statements.undoing.findings import Group
 from kvql_server.statements.undoing.side_effects import moves, rows_left_inconsistent, together
 from kvql_server.statements.undoing.side_effects.constraint_conflicts import Dependencies
 from kvql_server.statements.undoing.values.counters import Counters
-from kvql_server.statements.undoing.values.epochs import Epochs
-from kvql_server.statements.undoing.values.rows import PairUndo, Undos
+from kvql_server.statements.undoing.values.namespace_undo import PairUndo, Undos
+from kvql_server.statements.undoing.values.schema_epochs import Epochs
 from kvql_server.transaction.write_set import Mark
 
 

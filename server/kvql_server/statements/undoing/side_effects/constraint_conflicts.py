@@ -19,7 +19,7 @@ from kvql_server.statements.undoing.driver.report import NAMED_MAX, Conflict, Re
 from kvql_server.statements.undoing.side_effects.constraint_candidates import Written
 from kvql_server.statements.undoing.side_effects.referenced_row_identity import Moment, unguarded
 from kvql_server.statements.undoing.values import cells
-from kvql_server.statements.undoing.values.rows import PairUndo, Undos
+from kvql_server.statements.undoing.values.namespace_undo import PairUndo, Undos
 from kvql_server.transaction.index_use import pages_of
 
 

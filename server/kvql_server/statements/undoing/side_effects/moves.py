@@ -25,7 +25,7 @@ from kvql_server.statements.undoing.catalog.catalogs import Id, Relation
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Conflict, Report
 from kvql_server.statements.undoing.values import cells
-from kvql_server.statements.undoing.values.rows import PairUndo
+from kvql_server.statements.undoing.values.namespace_undo import PairUndo
 from kvql_server.statements.undoing.values.trails import Episode, Trails
 
 _ROW_BYTES: Final = 400

@@ -19,7 +19,7 @@ from kvql_server.request.running_request import Work
 from kvql_server.sql.history import recorded_reads
 from kvql_server.statements.undoing.side_effects.table_history import TableHistory
 from kvql_server.statements.undoing.values import cells
-from kvql_server.statements.undoing.values.effects import differences
+from kvql_server.statements.undoing.values.write_summaries import differences
 
 _WRITE_BYTES: Final = 200
 

@@ -21,7 +21,7 @@ from kvql_server.statements.undoing.driver.report import Report
 from kvql_server.statements.undoing.findings import Group
 from kvql_server.statements.undoing.side_effects import readers
 from kvql_server.statements.undoing.values import cells
-from kvql_server.statements.undoing.values.rows import PairUndo
+from kvql_server.statements.undoing.values.namespace_undo import PairUndo
 from kvql_server.statements.undoing.values.trails import Trails
 
 

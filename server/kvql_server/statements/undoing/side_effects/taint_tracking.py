@@ -26,7 +26,7 @@ from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.side_effects.overwrites import Overwrites
 from kvql_server.statements.undoing.side_effects.table_history import TableHistory
 from kvql_server.statements.undoing.values import cells
-from kvql_server.statements.undoing.values.effects import differences
+from kvql_server.statements.undoing.values.write_summaries import differences
 
 KEYS_MAX = 50_000
 """Beyond so many wrong pairs in a table, their paths count as wrong in all its pairs."""

@@ -12,7 +12,7 @@ from kvql_server.engines.base import Entry, WholeEntry
 from kvql_server.model.sameness import is_same_value
 from kvql_server.model.write_metadata import ROUNDED, Kind, Path
 from kvql_server.statements.undoing.findings import Findings
-from kvql_server.statements.undoing.values import cells, counters, effects, removals, rounding
+from kvql_server.statements.undoing.values import cells, counters, removals, rounding, write_summaries
 from kvql_server.statements.undoing.values.counter_history import CounterHistory
 from kvql_server.statements.undoing.values.pair_history import PairHistory
 from kvql_server.statements.undoing.values.trails import Episode, Step
@@ -86,7 +86,7 @@ class Later:
         """Return the values that the later writes have given a part, from the oldest on."""
         return [touch.after for touch in await self.touches_at(path)]
 
-    async def touches_at(self, path: Path) -> list[effects.Touch]:
+    async def touches_at(self, path: Path) -> list[write_summaries.Touch]:
         """Return the later writes to a part that no undo has reverted, oldest first."""
         touches = (await self.history.touches()).get(path, ())
         standing = {step.revision for step in await self.history.standing() if step.revision > self.episode.until}
@@ -122,11 +122,11 @@ class Later:
         if any(revision > self.episode.until for revision in self.rules.values.alterations):
             return None
         facts = await self.history.facts(steps[0])
-        if facts.earlier_key or not effects.is_made_by_fields(facts, ()):
+        if facts.earlier_key or not write_summaries.is_made_by_fields(facts, ()):
             return None
         if await self.kind_at(()) in (Kind.SET, Kind.COMPUTED):
             return None
-        value = cells.as_value(effects.unnamed(facts, cells.as_part(made.value)))
+        value = cells.as_value(write_summaries.unnamed(facts, cells.as_part(made.value)))
         return WholeEntry(value, made.revision, 0, made.created_at, 0, "", "", None)
 
     async def needs_pair(self) -> bool:
@@ -142,6 +142,6 @@ class Later:
             return False
         for step in steps:
             await self.rules.turn()
-            if not effects.is_made_by_fields(await self.history.facts(step), path):
+            if not write_summaries.is_made_by_fields(await self.history.facts(step), path):
                 return False
         return True

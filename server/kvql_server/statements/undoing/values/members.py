@@ -31,8 +31,8 @@ from kvql_server.statements.undoing.driver.report import Conflict, Report
 from kvql_server.statements.undoing.findings import Finding, Findings
 from kvql_server.statements.undoing.values import removals
 from kvql_server.statements.undoing.values.member_merge import MemberMerge, is_same
+from kvql_server.statements.undoing.values.multi_step_undo import Reopening
 from kvql_server.statements.undoing.values.removals import Loss
-from kvql_server.statements.undoing.values.reopening import Reopening
 from kvql_server.statements.undoing.values.trails import Episode, Step, Trails
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED
 

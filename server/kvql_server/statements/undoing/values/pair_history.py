@@ -7,7 +7,8 @@ to it. The history does, but reading it is expensive, so ``PairHistory`` reads o
 2. The recorded facts show which fields each write has named (``skips``).
 3. Only ``touches`` and ``effect`` read and compare the values.
 
-This module makes no decisions. ``later`` uses the history to guide the merge, and ``review`` to judge its result.
+This module makes no decisions. ``later`` uses the history to guide the merge, and ``merge_verification`` to judge its
+result.
 """
 
 from __future__ import annotations
@@ -19,10 +20,10 @@ from typing import Any, Final, NamedTuple
 from kvql_server.engines.base import Entry
 from kvql_server.model.sameness import is_same_value
 from kvql_server.model.write_metadata import Facts, Kind, Path
-from kvql_server.statements.undoing.values import cells, effects, removals
-from kvql_server.statements.undoing.values.effects import Effect, Touch
+from kvql_server.statements.undoing.values import cells, removals, write_summaries
 from kvql_server.statements.undoing.values.merge_rules import Rules
 from kvql_server.statements.undoing.values.trails import Episode, Statements, Step, is_successor
+from kvql_server.statements.undoing.values.write_summaries import Effect, Touch
 
 _REVIEWED_MAX: Final = 1_000
 """A history with more writes than this is not read merely for the sake of a notice."""
@@ -60,7 +61,7 @@ class PairHistory:
         self._effects: dict[Path, Effect] = {}
         self._statements: dict[int, StatementUse] = {}
         """``Trails`` returns the same object for equal statements, so the key is its ``id``."""
-        self._coverage = effects.Coverage()
+        self._coverage = write_summaries.Coverage()
         self._casts: dict[tuple[Path, str], int] = {}
         """The last revision that has each entry of ``Facts.casts``."""
         self._saved: dict[tuple[Path, bool], int] = {}
@@ -155,12 +156,14 @@ class PairHistory:
         if undone is None or undone.overwrites:  # otherwise it has written only the parts that differ
             self._coverage.add(revision, facts)
         if step.creates:
-            before = effects.unnamed(facts, after)
+            before = write_summaries.unnamed(facts, after)
         changed = set()
-        for path, old, new in effects.differences((), before, after):
+        for path, old, new in write_summaries.differences((), before, after):
             changed.add(path)
-            if not (cells.is_object(new) and effects.is_made_by_fields(facts, path)):
-                self._add(path, Touch(revision, effects.kind_of_change(facts, path, old, new), old, new, undone))
+            if not (cells.is_object(new) and write_summaries.is_made_by_fields(facts, path)):
+                self._add(
+                    path, Touch(revision, write_summaries.kind_of_change(facts, path, old, new), old, new, undone)
+                )
         for path, kind in facts.parts.items() if undone is None else ():
             if path in changed or kind is Kind.SET_IF_CHANGED:
                 continue
@@ -176,7 +179,7 @@ class PairHistory:
         if self.episodes[-1].until > self.rules.trails.newest:
             return  # the row was reopened, so these writes are a part of its last episode
         for last in (await self.rules.trails.of(self._key))[-1:]:
-            for path, old, new in effects.differences((), values.whole(last.after), values.present(now)):
+            for path, old, new in write_summaries.differences((), values.whole(last.after), values.present(now)):
                 revision = max(last.revision, self.episodes[-1].until) + 1
                 self._add(path, Touch(revision, Kind.COMPUTED, old, new, None))
 
@@ -191,7 +194,9 @@ class PairHistory:
                 others = [one for one in around if one.revision not in revisions or one.after is None]
                 own = sorted([*others, *own], key=attrgetter("revision"))
             rules = self.rules
-            self._effects[path] = await effects.summed(own, self.episodes, rules.turn, with_amounts=rules.merges)
+            self._effects[path] = await write_summaries.summed(
+                own, self.episodes, rules.turn, with_amounts=rules.merges
+            )
         return self._effects[path]
 
     async def skips(self, path: Path, since: int) -> bool:

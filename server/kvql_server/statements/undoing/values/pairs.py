@@ -9,7 +9,7 @@ from kvql_server.engines.base import Entry, WholeEntry
 from kvql_server.model.sameness import is_same_value
 from kvql_server.model.write_metadata import ALL_FIELDS
 from kvql_server.statements.undoing import findings
-from kvql_server.statements.undoing.values import cells, counters, removals, review
+from kvql_server.statements.undoing.values import cells, counters, merge_verification, removals
 from kvql_server.statements.undoing.values.later import Later
 from kvql_server.statements.undoing.values.merge_rules import Rules
 from kvql_server.statements.undoing.values.trails import EXPIRY, Episode, is_successor
@@ -127,7 +127,7 @@ class PairMerge:
                 if now is None or not is_same:
                     return None
                 if before.expires_at != after.expires_at == now.expires_at:
-                    await review.check_expiry(later, now)
+                    await merge_verification.check_expiry(later, now)
                 return self._with_expiry(await values.merged(before, after, now, later), before, after, now, later)
         clash = await self._later_change(key, episode, values, now, is_same=is_same)
         if clash.conflict and await self._trails.is_transient(key, episode):
@@ -158,7 +158,7 @@ class PairMerge:
                 later.findings.add(findings.KEY_REUSED)
             return None  # the key would be free by now anyway
         if not clash.conflict:
-            await review.check_whole_pair(later)
+            await merge_verification.check_whole_pair(later)
         if before is None:
             return self._whole(Outcome(GONE, conflict=clash.conflict, columns=clash.columns), now)
         restored = await values.restored(before)
@@ -179,7 +179,7 @@ class PairMerge:
         merged = await values.merged(before, blank, now, later)
         expires_at = now.expires_at or before.expires_at
         if expires_at != now.expires_at:
-            await review.check_expiry(later, now)
+            await merge_verification.check_expiry(later, now)
         return Outcome(merged.value, expires_at, merged.conflict, columns=merged.columns, is_earlier=True)
 
     def _whole(self, outcome: Outcome, now: Entry | None) -> Outcome:

@@ -16,7 +16,14 @@ from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog import tables
 from kvql_server.statements.undoing.catalog.catalogs import Sides
 from kvql_server.statements.undoing.findings import Action, Findings
-from kvql_server.statements.undoing.values import cells, counters, effects, items, json_texts, review
+from kvql_server.statements.undoing.values import (
+    cells,
+    counters,
+    items,
+    json_texts,
+    merge_verification,
+    write_summaries,
+)
 from kvql_server.statements.undoing.values.later import Later
 
 _IN_ITEM: Final[Sequence[Path]] = ((),)
@@ -62,7 +69,7 @@ async def _by_members(path: Path, sides: Sides[Any], later: Later) -> Part | Non
         return None  # the later changes alone would be a fragment of the object
     outer.add_all(inner)
     if part.value is not sides.before:
-        await review.check_new_object(later, path)
+        await merge_verification.check_new_object(later, path)
     return part
 
 
@@ -103,7 +110,7 @@ async def as_one(path: Path, sides: Sides[Any], later: Later) -> Part:
         action, value = Action.LEFT, current
     else:
         return Part(old, [path])  # each conflict is named, so it needs no finding
-    await review.check_field(later, path, action, sides)
+    await merge_verification.check_field(later, path, action, sides)
     return Part(value, [path] if action is Action.LEFT else ())
 
 
@@ -142,7 +149,7 @@ async def _as_json_text(path: Path, sides: Sides[Any], later: Later) -> Part | N
         before = json_texts.object_in(touch.before)
         after = json_texts.object_in(touch.after)
         if before is not None and after is not None and touch.undone is None:
-            assigned.update([own for own, _, _ in effects.differences(path, before, after)])
+            assigned.update([own for own, _, _ in write_summaries.differences(path, before, after)])
 
     async def merge(own: Path, values: Sides[Any]) -> Part:
         if not later.includes(own):
@@ -150,7 +157,7 @@ async def _as_json_text(path: Path, sides: Sides[Any], later: Later) -> Part | N
         if all(map(cells.is_object, values)):
             return await _of_objects(values, lambda name, inner: merge((*own, name), inner), turn)
         if values.after == values.now and own not in assigned:
-            review.check_field_in_text(later, path, own)
+            merge_verification.check_field_in_text(later, path, own)
             return Part(values.before)
         later.findings.add(findings.changed_later(cells.name_of(own)))
         return Part(values.now, [own])

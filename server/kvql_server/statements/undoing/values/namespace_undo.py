@@ -33,13 +33,13 @@ from kvql_server.statements.undoing.side_effects.constraint_candidates import Li
 from kvql_server.statements.undoing.side_effects.referenced_row_identity import Identities, unguarded
 from kvql_server.statements.undoing.values import cells, removals
 from kvql_server.statements.undoing.values.counters import Counters
-from kvql_server.statements.undoing.values.epochs import Epochs
 from kvql_server.statements.undoing.values.later import Later
 from kvql_server.statements.undoing.values.members import CollectionUndo, meets_head
 from kvql_server.statements.undoing.values.merge_rules import Rules
+from kvql_server.statements.undoing.values.multi_step_undo import Reopener, Reopening, first_revision
 from kvql_server.statements.undoing.values.pair_history import PairHistory
 from kvql_server.statements.undoing.values.pairs import GONE, REMOVED, Outcome, PairMerge, is_repaired
-from kvql_server.statements.undoing.values.reopening import Reopener, Reopening, first_revision
+from kvql_server.statements.undoing.values.schema_epochs import Epochs
 from kvql_server.statements.undoing.values.trails import Episode, States, Step, Trails, is_successor
 from kvql_server.statements.undoing.values.value_merge import STAYS_CONVERTED, Documents, Rows, Span
 from kvql_server.transaction import scratch

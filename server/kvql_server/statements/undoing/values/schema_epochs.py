@@ -1,4 +1,5 @@
-"""Give each episode of a mixed part the columns and labels of its time.
+"""Give each run of undone changes (an *episode*) the columns and enum labels of its time, when other commits lie
+between the chosen ones.
 
 The commits that stay may have changed a table's definition between two chosen ones. The time between two such changes
 is an *epoch*.

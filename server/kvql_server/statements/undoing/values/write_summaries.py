@@ -1,4 +1,4 @@
-"""Sum up what a series of writes has done to each part of one pair. This reads nothing from the store.
+"""Summarize what a series of writes has done to each part of one pair. This reads nothing from the store.
 
 Each write is compared with its predecessor once, and each part is summed up once. So the cost grows with the length of
 the trail, however many episodes lie in it.
