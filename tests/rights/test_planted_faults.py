@@ -90,7 +90,7 @@ FAULTS: Final = (
         "if keys is not None:", "if False:", random_watches,
     ),
     Fault(
-        "a prefix does not apply to many PUTs in a message", "statements.write.admission", "Admission.takes_all",
+        "a prefix does not apply to many PUTs in a message", "statements.write.pair_validation", "Admission.takes_all",
         " and self.reach is None", "", random_statements,
     ),
 )  # fmt: skip

@@ -20,15 +20,15 @@ _SETTINGS = {
     "bulk": {
         "kvql.files.loading.FILE_BYTES_MIN": 0,
         "kvql.files.loading.ROWS_MIN": 20,
-        "kvql_server.statements.write.assignments._MANY": 8,
+        "kvql_server.statements.write.updates.assignments._MANY": 8,
         "kvql_server.transaction.writing.PAGE_WRITES": 16,
         f"{_LAYERS}.writer.COLUMN_PAIRS": 8,
     },
     "ordinary": {
         "kvql.client.base.BaseClient.takes_columns": lambda _: False,
         "kvql_server.frontends.postgres.copy_columns.Speller.of": lambda *_: None,
-        "kvql_server.statements.write.assignments._MANY": 10**9,
-        "kvql_server.statements.write.insert_rows._MANY": 10**9,
+        "kvql_server.statements.write.updates.assignments._MANY": 10**9,
+        "kvql_server.statements.write.inserts.insert_rows._MANY": 10**9,
     },
 }
 _SIZES = {
@@ -45,8 +45,8 @@ _SIZES = {
 }
 """A seed chooses one of these values for the bulk path. Without a seed, the first one is used."""
 _STAGES = {
-    "encoded batches": "kvql_server.statements.write.encoder.Encoder._rows",
-    "pages set on vectors": "kvql_server.statements.write.assignments.Assignments._apply_columns",
+    "encoded batches": "kvql_server.statements.write.inserts.bulk_encoder.Encoder._rows",
+    "pages set on vectors": "kvql_server.statements.write.updates.assignments.Assignments._apply_columns",
     "bulk commits": f"{_LAYERS}.bulk.BulkLayer.finish",
     "appended parts": f"{_LAYERS}.bulk._Namespace._append",
     "parts sealed again": "kvql_server.engines.bulk.Sealed.pages",

@@ -12,7 +12,7 @@ from kvql_server.frontends.postgres import prepared
 from kvql_server.sql.expressions import partial_indexes, view_dialect_boundaries
 from kvql_server.sql.scans import indexed
 from kvql_server.statements.constraints import checking, single_row_checks
-from kvql_server.statements.write import through_views
+from kvql_server.statements.write.views import updatable_views
 
 from kvql.compiler import compile_statement
 from tests.twin.crossing import laws
@@ -69,7 +69,7 @@ FAULTS: Final = (
     Fault(
         "a view has the writer's rules", view_dialect_boundaries, "bordered", lambda expression, _: expression, _WRITE
     ),
-    Fault("CHECK OPTION is off", through_views, "_check", _skip, laws.checked_view_takes_shown_rows),
+    Fault("CHECK OPTION is off", updatable_views, "_check", _skip, laws.checked_view_takes_shown_rows),
     Fault("a partial index has the reader's rules", partial_indexes, "keeps_meaning", lambda *_: True, _PARTIAL, 12),
     Fault("a partial index serves every query", partial_indexes, "holds", lambda *_: True, _PARTIAL, 49),
     Fault("an index loses a row", indexed, "_keys", _without_last_key, laws.index_changes_no_answer),

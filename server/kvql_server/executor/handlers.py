@@ -81,11 +81,11 @@ HANDLERS: Final[dict[str | None, Handler]] = {
     "get": Handler("keys", "get", has_plain_shape=True),
     "has": Handler("keys", "has"),
     "write": Handler(
-        "write.writes", "write", commits="run", is_prepared=True, needs_counters=True, has_plain_shape=True
+        "write.put_in_transaction", "write", commits="run", is_prepared=True, needs_counters=True, has_plain_shape=True
     ),
     "delete": Handler("keys", "delete", reports_tables=True, has_plain_shape=True),
     "rename": Handler("keys", "rename"),
-    "transfer": Handler("write.transfers", "transfer", locks_target=True),
+    "transfer": Handler("write.copy_and_rename_keys", "transfer", locks_target=True),
     "expire": Handler("keys", "expire"),
     "push": Handler("write.collections.queues", "push", has_plain_shape=True),
     "pop": Handler("write.collections.queues", "pop", commits="attempts", has_plain_shape=True),
@@ -93,7 +93,7 @@ HANDLERS: Final[dict[str | None, Handler]] = {
     "show_prefixes": Handler("prefixes", "show"),
     "select": Handler("read.select", "select", is_prepared=True),
     "insert": Handler(
-        "write.insert",
+        "write.inserts.insert",
         "insert",
         is_prepared=True,
         has_effects=True,
@@ -102,7 +102,7 @@ HANDLERS: Final[dict[str | None, Handler]] = {
         locks_target=True,
     ),
     "update_rows": Handler(
-        "write.update_delete",
+        "write.updates.update_delete",
         "change",
         commits="batches",
         is_prepared=True,
@@ -112,7 +112,7 @@ HANDLERS: Final[dict[str | None, Handler]] = {
         locks_target=True,
     ),
     "delete_rows": Handler(
-        "write.update_delete",
+        "write.updates.update_delete",
         "change",
         commits="batches",
         is_prepared=True,
@@ -238,7 +238,7 @@ async def _through_views(statement: Statement, transaction: Transaction, call: C
         raise errors.error(
             errors.WRONG_OBJECT, "MEMBERS OF cannot be used with a view", hint="specify a namespace after MEMBERS OF"
         )
-    return await on_demand.through_views.write(transaction, call)
+    return await on_demand.updatable_views.write(transaction, call)
 
 
 def _defining(statement: Statement, transaction: Transaction, call: Call) -> Awaitable[Result]:

@@ -94,7 +94,7 @@ async def finish_write(transaction: Transaction, call: Call, result: Result, *, 
     The gate calls this for every write in a server's transaction. The other fast paths do not get here, so each must
     decline a namespace that needs a new step, in the place where it looks at constraints today:
 
-    - Runs decline it in ``statements.write.own_commits``, by raising ``Constrained``.
+    - Runs decline it in ``statements.write.put_autocommit``, by raising ``Constrained``.
     - The fast path declines it in ``Statement.needs_transaction``, and for Redis in ``ShortCommands._open``.
     - In an embedded transaction, ``InTransaction.write_alone`` calls this only for writes that may break a constraint.
 

@@ -59,12 +59,12 @@ if TYPE_CHECKING:
     from kvql_server.statements.constraints import checking as checking
     from kvql_server.statements.prepared import cached_plan as cached_plan
     from kvql_server.statements.prepared import plan_cache as plan_cache
+    from kvql_server.statements.write import import_bulk_commits as import_bulk_commits
     from kvql_server.statements.write import in_with as in_with
-    from kvql_server.statements.write import loads as loads
-    from kvql_server.statements.write import own_commits as own_commits
-    from kvql_server.statements.write import run_parts as run_parts
+    from kvql_server.statements.write import put_autocommit as put_autocommit
+    from kvql_server.statements.write import put_batch_execution as put_batch_execution
     from kvql_server.statements.write import sequences as sequences
-    from kvql_server.statements.write import through_views as through_views
+    from kvql_server.statements.write.views import updatable_views as updatable_views
     from kvql_server.system import statement_totals as statement_totals
     from kvql_server.transaction import direct as direct
 
@@ -113,11 +113,11 @@ PACKAGES: Final = {
     "plan_cache": "kvql_server.statements.prepared",
     "cached_plan": "kvql_server.statements.prepared",
     "in_with": "kvql_server.statements.write",
-    "loads": "kvql_server.statements.write",
-    "own_commits": "kvql_server.statements.write",
-    "run_parts": "kvql_server.statements.write",
+    "import_bulk_commits": "kvql_server.statements.write",
+    "put_autocommit": "kvql_server.statements.write",
+    "put_batch_execution": "kvql_server.statements.write",
     "sequences": "kvql_server.statements.write",
-    "through_views": "kvql_server.statements.write",
+    "updatable_views": "kvql_server.statements.write.views",
     "statement_totals": "kvql_server.system",
     "direct": "kvql_server.transaction",
 }

@@ -7,6 +7,6 @@ command in ``call.request``, and checks the access rights and the rules of the l
 through ``transaction``, and returns the result. It does not commit: the package ``executor`` does. If the commit
 conflicts with another one, the function is called again with a new transaction.
 
-PUT, UPDATE and UPSERT are an exception. Clients send many of them in one message, so ``write.run_parts`` commits them
-itself.
+PUT, UPDATE and UPSERT are an exception. Clients send many of them in one message, so ``write.put_batch_execution``
+commits them itself.
 """

@@ -25,8 +25,8 @@ from kvql_server.sql.planning import table_opening
 from kvql_server.sql.planning.table_opening import queries_of, sources_of
 from kvql_server.statements.admin import roles, sequence_access
 from kvql_server.statements.admin.grants import written
-from kvql_server.statements.write.insert_rows import constant_keys
-from kvql_server.statements.write.runs import UPDATE
+from kvql_server.statements.write.inserts.insert_rows import constant_keys
+from kvql_server.statements.write.put_decoding import UPDATE
 from kvql_server.system.accounts import limit_text
 from kvql_server.transaction import Transaction
 

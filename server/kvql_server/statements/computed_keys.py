@@ -14,7 +14,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.library.json_concatenation_guard import Glued
-from kvql_server.statements.write.pair_values import value_of
+from kvql_server.statements.write.put_values import value_of
 
 
 async def fill_in(call: Call, now: int) -> None:

@@ -1,5 +1,5 @@
 """Carry out the statements that name their keys: GET, HAS, DELETE, RENAME KEY, EXPIRE and PERSIST. PUT, UPDATE and
-UPSERT are in the module ``writes``."""
+UPSERT are in the module ``put_in_transaction``."""
 
 from __future__ import annotations
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from kvql_server.statements.write import edits
+from kvql_server.statements.write.updates import document_edits
 
 from tests.repetitions import enough
 from tests.twin.documents import scenes
@@ -24,6 +24,6 @@ def test_the_roads_answer_as_jq_does():
 
 
 def test_a_removal_that_is_left_out_is_found(monkeypatch):
-    remove = edits._remove
-    monkeypatch.setattr(edits, "_remove", lambda found: remove(found[1:]))
+    remove = document_edits._remove
+    monkeypatch.setattr(document_edits, "_remove", lambda found: remove(found[1:]))
     assert any("REMOVE" in one and "jq:" in one for one in scenes.search(0, ROADS[0], 8, Counter()))

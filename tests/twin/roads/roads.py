@@ -30,7 +30,8 @@ from kvql_server.sql.planning import access, functional_dependencies, paging, pr
 from kvql_server.sql.scans import gin_index_search, index_choice, indexed
 from kvql_server.sql.vectors import stored
 from kvql_server.statements.prepared import codegen, plan_cache, policy
-from kvql_server.statements.write import insert_rows, run_parts
+from kvql_server.statements.write import put_batch_execution
+from kvql_server.statements.write.inserts import insert_rows
 from kvql_server.transaction import bulk_writes, write_set
 
 from kvql.compiler import bulk, inserts, templates
@@ -92,7 +93,7 @@ _SHORT_COMMIT = (fast_path.FastPath, "commit")
 _EMBEDDED = (LocalSession, "_run_as_request")
 _QUICK = (LocalSession, "_write_at_once"), (LocalSession, "_control_at_once")
 _ON_SERVER = (in_transaction.InTransaction, "run_on_server"), (in_transaction.InTransaction, "_keep_and_lock")
-_RUN = (run_parts, "write_run")
+_RUN = (put_batch_execution, "write_run")
 _IN_TRANSACTION = (cache_lookup, "_call")
 _KEPT_WRITES = (in_transaction.InTransaction, "keep")
 _KEPT_PLAN = (cache_lookup, "_by_cached_plan")

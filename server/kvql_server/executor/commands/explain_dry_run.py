@@ -29,7 +29,7 @@ from kvql_server.sql.scans.explain import Stage, described, explained, with_tota
 from kvql_server.sql.scans.sorted_rows import in_order
 from kvql_server.statements import count_and_show
 from kvql_server.statements.returned_pairs import ExpiryChanges, ReturnedPairs, Rows
-from kvql_server.statements.write import runs
+from kvql_server.statements.write import put_decoding
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import StatementWrites
 
@@ -82,7 +82,7 @@ async def _stages(transaction: Transaction, call: Call, command: str) -> list[St
         return [Stage("read", "the namespaces that you may read")]
     namespace = call.namespace(getattr(command_of(request), "namespace", ""))
     if command == "write":
-        await runs.access(transaction, call, await runs.read(call), namespace)
+        await put_decoding.access(transaction, call, await put_decoding.read(call), namespace)
     elif command == "push":
         await call.access.writable(transaction, call.principal, namespace)
     else:
@@ -209,7 +209,7 @@ async def _behind_view(transaction: Transaction, call: Call, namespace: str) -> 
     record = await call.access.catalog.namespace(transaction, namespace)
     if record is None or record.view is None or call.request.HasField("alter"):
         return namespace
-    return (await on_demand.through_views.table_behind(transaction, call, namespace))[0]
+    return (await on_demand.updatable_views.table_behind(transaction, call, namespace))[0]
 
 
 def _namespace_of(call: Call) -> str:

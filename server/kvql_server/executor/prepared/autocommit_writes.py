@@ -1,13 +1,13 @@
 """Carry out PUT, UPDATE or UPSERT outside BEGIN … COMMIT: each in a transaction, or many as a run.
 
 A write usually has a transaction. A short one can do without, because nothing else runs before its commit
-(``fast_path``). Many PUT, UPDATE or UPSERT statements of one message are a *run*: ``statements.write.run_parts``
-checks them against one snapshot, and gives the engine all their commits in one call (ADR 3, 17, 23). In a folder, a
-large write set *spills* to a temporary file (``transaction.spilled``), and its commit is written as layers
-(``maintenance.bulk``, ADR 43). All ways ask ``statements.write.admission`` whether a pair may be stored, and
-``executor.limits.commit_admission`` whether their commit may go on: it checks files, the hold of a long statement,
-locks and space, and afterwards lets a full cache evict. Other consecutive small writes only share their wait for the
-disk or for MongoDB (``LocalSession.execute_group``, ``executor.transactions.groups``).
+(``fast_path``). Many PUT, UPDATE or UPSERT statements of one message are a *run*:
+``statements.write.put_batch_execution`` checks them against one snapshot, and gives the engine all their commits in one
+call (ADR 3, 17, 23). In a folder, a large write set *spills* to a temporary file (``transaction.spilled``), and its
+commit is written as layers (``maintenance.bulk``, ADR 43). All ways ask ``statements.write.pair_validation`` whether a
+pair may be stored, and ``executor.limits.commit_admission`` whether their commit may go on: it checks files, the hold
+of a long statement, locks and space, and afterwards lets a full cache evict. Other consecutive small writes only share
+their wait for the disk or for MongoDB (``LocalSession.execute_group``, ``executor.transactions.groups``).
 """
 
 from __future__ import annotations
@@ -27,40 +27,40 @@ from kvql_server.request.context import Call, Statement
 from kvql_server.request.idempotency import Key, Overtaken, Progress, Remembered, Step, progress
 from kvql_server.sql.history import statement_text
 from kvql_server.statements import keys
-from kvql_server.statements.write import runs, writes
+from kvql_server.statements.write import put_decoding, put_in_transaction
 from kvql_server.transaction import Transaction
 
 Autocommit = Callable[[Call, Statement, Remembered | None], Awaitable[Result]]
 """A function that carries out a statement in a transaction of its own, and commits it."""
-_WRITE: Final = partial(statement_text.recording, writes.write)
+_WRITE: Final = partial(statement_text.recording, put_in_transaction.write)
 _ONCE_PER_RUN: Final = (Reason.INTEGER_DIVISION, Reason.STRING_COMPARED_WITH_NUMBER)
 _SLIPS_MAX: Final = 20
 _AS_RUN: Final = Handled(
     Request=f"{ENVELOPE} {SETTINGS} write", WriteCommand="mode keys values statement_sizes each ttl_ms tell_revisions"
 )
-"""The fields that ``own_commits`` carries out without a transaction."""
+"""The fields that ``put_autocommit`` carries out without a transaction."""
 
 
 async def write(call: Call, autocommit: Autocommit, statement_of: Callable[[str], Statement]) -> Result:
     request = call.request
     key = Key.of(call) if request.idempotency_key or request.repeat_key else None
-    if not runs.is_run(request.write):
+    if not put_decoding.is_run(request.write):
         statement = statement_of("write") if request.write.values.expressions else _WRITE
         result = await autocommit(call, statement, key)
         result.revisions = (result.revision,) if request.write.tell_revisions else ()
         return result
-    reads = await keys.many(call, len(request.write.values.expressions), runs.reads_old, request.write)
+    reads = await keys.many(call, len(request.write.values.expressions), put_decoding.reads_old, request.write)
     if reads or request.idempotency_key or not (_AS_RUN.covers(request) and _AS_RUN.covers(request.write)):
         return await _one_by_one(autocommit, call, key)
     try:
-        result = await on_demand.run_parts.write_run(call, key)
-    except on_demand.own_commits.Constrained:
+        result = await on_demand.put_batch_execution.write_run(call, key)
+    except on_demand.put_autocommit.Constrained:
         return await _one_by_one(autocommit, call, key)
-    except on_demand.run_parts.Diverted as diverted:
+    except on_demand.put_batch_execution.Diverted as diverted:
         result = await _one_by_one(autocommit, call, key, diverted.done)
         result.changes = ()  # they lack those of the first parts
     if not result.changes and result.row_count > 0:  # a run has no write set, and no cascades
-        result.changes = of_table(call.namespace(), **{runs.COUNTED_AS[request.write.mode]: result.row_count})
+        result.changes = of_table(call.namespace(), **{put_decoding.COUNTED_AS[request.write.mode]: result.row_count})
     return result
 
 
@@ -71,7 +71,7 @@ async def _one_by_one(autocommit: Autocommit, call: Call, key: Key | None, done:
     If the request has an idempotency key, each commit also records how many of the writes are done. If the client
     sends the request again, it continues there.
     """
-    run = await runs.read(call)
+    run = await put_decoding.read(call)
     while True:
         total, index, _ = (done or Progress(Result(row_count=0), 0)) if key is None else await progress(call, key)
         if index == idempotency.WHOLE:
@@ -93,7 +93,7 @@ async def _one_by_one(autocommit: Autocommit, call: Call, key: Key | None, done:
 async def _one_of_run(
     autocommit: Autocommit,
     call: Call,
-    run: runs.Run,
+    run: put_decoding.Run,
     index: int,
     bounds: tuple[int, int],
     total: Result,
@@ -105,7 +105,7 @@ async def _one_of_run(
     def statement(transaction: Transaction, _: Call) -> Awaitable[Result]:
         transaction.writes.record(statement_text.recorded(call, bounds[1] - bounds[0]))
         # each attempt needs a run of its own, which gets the options of the namespace
-        return writes.carry_out(transaction, call, run.only(*bounds))
+        return put_in_transaction.carry_out(transaction, call, run.only(*bounds))
 
     try:
         await call.work.turn()

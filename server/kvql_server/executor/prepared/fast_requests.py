@@ -25,7 +25,7 @@ from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.session_state import Lane
 from kvql_server.statements.prepared import policy
 from kvql_server.statements.prepared.plan_cache import BYTES_MAX, Statement, essence, fingerprint_of
-from kvql_server.statements.write.runs import is_run
+from kvql_server.statements.write.put_decoding import is_run
 
 _AROUND: Final = (
     "id lane deadline_ms on_error application session_comment call_id repeat_key repeat_sequence needs_namespace "

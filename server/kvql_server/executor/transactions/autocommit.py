@@ -111,7 +111,7 @@ class Autocommit(Scope):
         asks_peers = self._has_peers and self.call.request.locks_rows
         self._takes_locks = bool(self._locks.lockers or transaction.is_large or asks_peers)
         if transaction.writes.is_load:  # it gives way to other writers, instead of making them wait
-            on_demand.loads.check_locks(self.call)
+            on_demand.import_bulk_commits.check_locks(self.call)
             self._takes_locks = False
         self._is_huge = self._takes_locks and transaction.writes.is_spilled
         if self._takes_locks:

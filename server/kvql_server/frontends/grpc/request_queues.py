@@ -17,7 +17,7 @@ from kvql_server.executor import Lane, Work
 from kvql_server.request.origin import Origin
 from kvql_server.request.sessions import OpenSession
 from kvql_server.statements.keys import AT_ONCE_MAX, PUTS_AT_ONCE_MAX
-from kvql_server.statements.write.runs import PUT
+from kvql_server.statements.write.put_decoding import PUT
 from kvql_server.system.settings import Settings
 
 _AT_ONCE_BYTES_MAX: Final = 16 * 1024

@@ -14,8 +14,8 @@ These are the steps of ``INSERT INTO orders VALUES ($1, $2)``:
    uses the values seen. A simple query takes its columns from the plan that runs it.
 3. ``postgres.session`` holds the transaction up to the next Sync, and calls the executor.
 4. ``sql.expressions.library.assigning`` converts each value for its column, by its type and the session's zone.
-   ``statements.write.admission`` applies the rules that need only this row, such as CHECK, and its key follows from the
-   primary key.
+   ``statements.write.pair_validation`` applies the rules that need only this row, such as CHECK, and its key follows
+   from the primary key.
 5. At the end of the statement, ``statements.constraints`` checks unique and foreign keys, and cascades. Its look-ups
    leave guards, so one of two racing commits fails. Steps 4 and 5 are the same for every protocol.
 6. ``transaction.statement_writes`` has recorded the effect of each write. ``executor.change_counts`` counts them by

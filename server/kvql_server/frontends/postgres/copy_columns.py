@@ -1,4 +1,4 @@
-"""Convert the cells of COPY to the JSON texts that rows store, a column at a time, for ``write.encoder``.
+"""Convert the cells of COPY to the JSON texts that rows store, a column at a time, for ``write.inserts.bulk_encoder``.
 
 Cells are converted while they arrive, before the statement has a transaction. ``Speller`` accepts only pieces whose
 cells all fit their columns. Other pieces become the values of an ordinary INSERT, which reports the error.
@@ -23,7 +23,7 @@ from kvql_server.sql.expressions.library.assigning import assigned_all
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.postgres.assignments import for_any_constant
 from kvql_server.statements.constraints.declared import member_text
-from kvql_server.statements.write.insert_rows import Columns, Converter, Source, Values, named_fields, values_of
+from kvql_server.statements.write.inserts.insert_rows import Columns, Converter, Source, Values, named_fields, values_of
 from kvql_server.transaction import Transaction
 
 _AFTER_COLUMN: Final = b"\t"

@@ -25,7 +25,7 @@ from kvql_server.frontends.postgres.rows import Row
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.text_statements import TextStatement
 from kvql_server.request.context import Call
-from kvql_server.statements.write.insert_rows import source_of
+from kvql_server.statements.write.inserts.insert_rows import source_of
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
 

@@ -30,8 +30,8 @@ from kvql_server.request.key_rule import padded
 from kvql_server.request.running_request import SHORT_BYTES
 from kvql_server.sql.history import statement_text
 from kvql_server.statements.keys import AT_ONCE_MAX
-from kvql_server.statements.write import writes
-from kvql_server.statements.write.runs import Run
+from kvql_server.statements.write import put_in_transaction
+from kvql_server.statements.write.put_decoding import Run
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.key_pages import FEW_KEYS
 
@@ -346,7 +346,7 @@ class Pairs:
             some = keys[at : at + AT_ONCE_MAX]
             run = Run(pb.WRITE_MODE_UPSERT, some, values[at : at + AT_ONCE_MAX], [len(some)], 0, stop=True, kept=kept)
             run.facts = [facts] * len(some)
-            await writes.carry_out(self.transaction, self.call, run)
+            await put_in_transaction.carry_out(self.transaction, self.call, run)
             keys[at : at + AT_ONCE_MAX] = run.keys  # numbers may have been padded
         self._is_readable = None  # this may have created the namespace
         if expires_at != DEFAULT:

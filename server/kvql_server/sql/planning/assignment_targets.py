@@ -72,7 +72,7 @@ class Target:
         self.in_item = _in_item(assignment) if assignment.HasField("in_item") else None
         """With FOR: the path inside each chosen item. The other fields then describe the array."""
         self.is_edit = self.removes or self.in_item is not None or bool(wild_depths(inside))
-        """Whether ``edits`` carries the change out."""
+        """Whether ``updates.document_edits`` carries the change out."""
         if self.in_item is not None and not wild_depths(inside):
             inside.append(EACH)
         if self.removes and not inside:

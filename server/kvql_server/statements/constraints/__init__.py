@@ -1,7 +1,8 @@
 """Enforce the constraints of tables, whatever statement or protocol writes.
 
-``single_row_checks`` has what depends on one row alone; ``write.admission`` applies it. All that depends on other rows
-is done by ``checking`` at the end of each statement. Its look-ups leave guards, so one of two racing commits fails.
+``single_row_checks`` has what depends on one row alone; ``write.pair_validation`` applies it. All that depends on other
+rows is done by ``checking`` at the end of each statement. Its look-ups leave guards, so one of two racing commits
+fails.
 """
 
 from __future__ import annotations

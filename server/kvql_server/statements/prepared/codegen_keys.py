@@ -17,8 +17,8 @@ from kvql_server.model import validation
 from kvql_server.request.key_rule import allows_text
 from kvql_server.statements.keys import KEY_EXISTS, KEY_VALUE
 from kvql_server.statements.prepared.codegen import Code, need
-from kvql_server.statements.write.admission import Admission
-from kvql_server.statements.write.runs import COUNTED_AS, DEFAULT_TTL, PUT, UPDATE, UPSERT, names_columns
+from kvql_server.statements.write.pair_validation import Admission
+from kvql_server.statements.write.put_decoding import COUNTED_AS, DEFAULT_TTL, PUT, UPDATE, UPSERT, names_columns
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Reader
 from kvql_server.transaction.read_digest import EXISTENCE, VALUE

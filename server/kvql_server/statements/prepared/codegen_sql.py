@@ -35,16 +35,16 @@ from kvql_server.statements.prepared.codegen import need
 from kvql_server.statements.prepared.codegen_keys import KEYS_MAX, ByKeys, Ending
 from kvql_server.statements.prepared.codegen_operators import Loops
 from kvql_server.statements.read import planned
-from kvql_server.statements.write import insert_rows
-from kvql_server.statements.write.assignments import Assignments
-from kvql_server.statements.write.conflicts import Conflicts
-from kvql_server.statements.write.generated_keys import GENERATED_DIGITS
-from kvql_server.statements.write.insert_rows import Converter
-from kvql_server.statements.write.pair_values import lines_of, value_code
+from kvql_server.statements.write.inserts import insert_rows
+from kvql_server.statements.write.inserts.generated_keys import GENERATED_DIGITS
+from kvql_server.statements.write.inserts.insert_rows import Converter
+from kvql_server.statements.write.inserts.on_conflict import Conflicts
 from kvql_server.statements.write.planning import plan_insert
+from kvql_server.statements.write.put_decoding import DEFAULT_TTL
+from kvql_server.statements.write.put_values import lines_of, value_code
 from kvql_server.statements.write.returning import Returning
-from kvql_server.statements.write.runs import DEFAULT_TTL
-from kvql_server.statements.write.update_delete import Change
+from kvql_server.statements.write.updates.assignments import Assignments
+from kvql_server.statements.write.updates.update_delete import Change
 from kvql_server.transaction.direct import Reader
 
 _ROW_BYTES_MAX: Final = 16_384
@@ -57,7 +57,7 @@ class Statements(ByKeys):
     _has_default = False
 
     def _value(self, expression: pb.Expression, namespace: str | None, record: Namespace) -> None:
-        """Leave the pair to the executor if ``old_values`` has a notice or an error for it."""
+        """Leave the pair to the executor if ``read_modify_write`` has a notice or an error for it."""
         code, scope = self._code, Scope() if namespace is None else Scope(namespace, record.fields, nullable=True)
         code.translate()
         builder = Builder.of(self._call, scope, self._transaction.time)

@@ -13,7 +13,7 @@ from kvql_server.engines.base import Entry
 from kvql_server.engines.errors import Unusual
 from kvql_server.request.context import Call
 from kvql_server.sql.context import sql_context
-from kvql_server.statements.write.admission import stored
+from kvql_server.statements.write.pair_validation import stored
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Reader
 from kvql_server.transaction.short import ShortTransaction

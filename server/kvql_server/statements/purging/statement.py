@@ -36,7 +36,7 @@ from kvql_server.statements.purging import references, stored_results
 from kvql_server.statements.purging.members import MemberErasure, has_members
 from kvql_server.statements.purging.plan import Plan
 from kvql_server.statements.purging.row_lifetimes import NOW, Life, Past
-from kvql_server.statements.write.update_delete import Change
+from kvql_server.statements.write.updates.update_delete import Change
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import DELETED
 

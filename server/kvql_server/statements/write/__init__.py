@@ -1,1 +1,10 @@
-"""Statements that write pairs: PUT, INSERT, UPDATE, DELETE FROM and RESTORE."""
+"""Statements that write pairs: PUT, INSERT, UPDATE, DELETE FROM and RESTORE.
+
+To follow a PUT, start with ``put_decoding``. Inside BEGIN … COMMIT, ``put_in_transaction`` executes it. Otherwise,
+``put_batch_execution`` does, with ``put_autocommit`` and ``put_transactions``. The short forms of UPDATE and UPSERT
+take the same path.
+
+The SQL statements are in ``inserts``, ``updates`` and ``merge``, and ``row_writer`` stores the rows that they compute.
+``views`` and ``collections`` handle writes to views and to the members of collections, and ``restore`` executes
+RESTORE. ``pair_validation`` checks a pair before it is written, whichever statement writes it.
+"""

@@ -28,12 +28,12 @@ from kvql_server.sql.expressions.access_path import Path, compared, intersect
 from kvql_server.sql.history import retention
 from kvql_server.sql.scans import pairs
 from kvql_server.statements.watching.watcher import dropped
-from kvql_server.statements.write.new_fields import NewFields
+from kvql_server.statements.write.updates.new_field_warnings import NewFields
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql_server.sql.history.as_of import AsOf
-    from kvql_server.statements.write.update_delete import Change
+    from kvql_server.statements.write.updates.update_delete import Change
 
 READ_MAX: Final = 65_536
 """The number of pairs after which a batch ends, even if it has found only a few to change. Otherwise, a rare condition

@@ -94,9 +94,9 @@ async def _written_table(transaction: Transaction, call: Call, name: str) -> tup
     except errors.Error as e:
         if "written_view" not in e.facts:
             raise
-    from kvql_server.statements.write import through_views
+    from kvql_server.statements.write.views import updatable_views
 
-    return await through_views.table_behind(transaction, call, name)
+    return await updatable_views.table_behind(transaction, call, name)
 
 
 def _computed_once(request: pb.Request) -> set[int]:

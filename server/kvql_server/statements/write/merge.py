@@ -32,15 +32,15 @@ from kvql_server.sql.planning.writes import When, expressions_in, from_clause
 from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.statements.constraints import defaults
 from kvql_server.statements.read.metadata_name_hints import correct_hints
-from kvql_server.statements.write import insert
-from kvql_server.statements.write.admission import Admission
-from kvql_server.statements.write.applying import Applier
-from kvql_server.statements.write.assignments import Assignments, for_column, time_of
-from kvql_server.statements.write.conflicts import Conflicts
-from kvql_server.statements.write.insert_rows import VALUE, Converter
+from kvql_server.statements.write.inserts import insert
+from kvql_server.statements.write.inserts.insert_rows import VALUE, Converter
+from kvql_server.statements.write.inserts.on_conflict import Conflicts
+from kvql_server.statements.write.inserts.upsert_undo_metadata import UpsertFacts
+from kvql_server.statements.write.pair_validation import Admission
 from kvql_server.statements.write.planning import plan_write
+from kvql_server.statements.write.row_writer import Applier
 from kvql_server.statements.write.sequences import fill
-from kvql_server.statements.write.upsert_facts import UpsertFacts
+from kvql_server.statements.write.updates.assignments import Assignments, for_column, time_of
 from kvql_server.statements.write.wrong_names import PlannedNames
 from kvql_server.transaction import Transaction
 

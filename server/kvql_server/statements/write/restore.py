@@ -49,7 +49,7 @@ from kvql_server.statements import queue_rules
 from kvql_server.statements.constraints.bulk_precheck import same_keys
 from kvql_server.statements.keys import RESTORE_HINT, many, missing
 from kvql_server.statements.write import batches
-from kvql_server.statements.write.admission import Admission
+from kvql_server.statements.write.pair_validation import Admission
 from kvql_server.statements.write.wrong_names import WrongNames
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED

@@ -57,7 +57,7 @@ FAULTS: Final = (
         "revision > self._log.synced_revision or ", "", test_etcd.test_no_write_is_confirmed_before_etcd_has_it,
     ),
     Fault(
-        "a server may die between a run and its outcome", ".statements.write.run_parts", "_write_once",
+        "a server may die between a run and its outcome", ".statements.write.put_batch_execution", "_write_once",
         "with call.engine.together:", "if True:", _kill_during_run,
     ),
 )  # fmt: skip

@@ -203,7 +203,7 @@ def test_a_transaction_obeys_the_constraints_that_it_sees(db: Any) -> None:
 def test_statements_by_primary_key_are_prepared(db: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     for n in range(3, 30):
         if n == 20:
-            for name in ("write.insert.insert", "write.update_delete.change", "read.select.select"):
+            for name in ("write.inserts.insert.insert", "write.updates.update_delete.change", "read.select.select"):
                 monkeypatch.setattr(f"kvql_server.statements.{name}", lambda *_: pytest.fail("planned again"))
         assert db.execute("INSERT INTO teams (name) VALUES (?) RETURNING id", [str(n)]).fetchall() == [(n,)]
         db.execute("INSERT INTO players VALUES (?, 1)", [n])

@@ -10,7 +10,7 @@ from decimal import Decimal
 import pytest
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable.lsm import stack, writer
-from kvql_server.statements.write import assignments
+from kvql_server.statements.write.updates import assignments
 from kvql_server.tools.examine import examine
 
 import kvql

@@ -11,7 +11,7 @@ import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Transaction
 from kvql_server.executor import Executor, Lane, step
-from kvql_server.statements.write import runs
+from kvql_server.statements.write import put_decoding
 from kvql_server.system.clock import ManualClock
 
 from kvql import errors
@@ -79,7 +79,7 @@ def test_a_killed_server_neither_loses_nor_repeats_a_write(
     mode: int, stop: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The statement for k400 fails, if it is no UPSERT."""
-    monkeypatch.setattr(runs, "PUTS_AT_ONCE_MAX", 256)
+    monkeypatch.setattr(put_decoding, "PUTS_AT_ONCE_MAX", 256)
     store = Store(Disk())
     if mode == UPDATE:
         store.run(request(write=write(PUT, [(f"k{n}", 0) for n in range(COUNT) if n != 400], each=True)))

@@ -133,7 +133,9 @@ def test_removing_another_field_keeps_the_warning_about_a_new_one() -> None:
 
 def test_few_names_are_compared_with_those_of_new_fields(monkeypatch: pytest.MonkeyPatch) -> None:
     compared: list[str] = []
-    monkeypatch.setattr("kvql_server.statements.write.new_fields.is_slip", lambda name, known: compared.append(known))
+    monkeypatch.setattr(
+        "kvql_server.statements.write.updates.new_field_warnings.is_slip", lambda name, known: compared.append(known)
+    )
     with kvql.connect(":memory:", autocommit=True) as connection:
         connection.executemany("PUT ? ?", [(f"k{n}", {f"name{n}": n for n in range(200)}) for n in range(20)])
         connection.execute(f"UPDATE main SET {', '.join(f'new{n} = 1' for n in range(100))}")

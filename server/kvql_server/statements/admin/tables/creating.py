@@ -54,7 +54,7 @@ async def _number_rows(schema: Schema, name: str) -> None:
 
 async def _from_query(schema: Schema, command: pb.CreateNamespaceCommand) -> Result:
     from kvql_server.statements.admin.tables import views
-    from kvql_server.statements.write.insert import insert
+    from kvql_server.statements.write.inserts.insert import insert
 
     schema.check_format()
     call, name = schema.call, command.namespace

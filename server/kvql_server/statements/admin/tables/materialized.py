@@ -30,10 +30,10 @@ from kvql_server.statements.admin import options
 from kvql_server.statements.admin.tables import fields, views
 from kvql_server.statements.admin.tables.row_rewrites import members_of
 from kvql_server.statements.admin.tables.schema import MATERIALIZED, VIEW, WRONG_STATE, Schema, token, wrong_kind
-from kvql_server.statements.write import insert
-from kvql_server.statements.write.applying import Applier
-from kvql_server.statements.write.conflicts import Conflicts
-from kvql_server.statements.write.insert_rows import source_of
+from kvql_server.statements.write.inserts import insert
+from kvql_server.statements.write.inserts.insert_rows import source_of
+from kvql_server.statements.write.inserts.on_conflict import Conflicts
+from kvql_server.statements.write.row_writer import Applier
 from kvql_server.transaction import Transaction
 
 _ROW_BYTES: Final = 300

@@ -22,7 +22,7 @@ from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.memory_metering import BATCH_BYTES
 from kvql_server.statements import format_compatibility
 from kvql_server.statements.admin.tables.schema import Schema, field_of
-from kvql_server.statements.write.admission import Admission
+from kvql_server.statements.write.pair_validation import Admission
 from kvql_server.transaction import scratch
 
 _BYTES_PER_STEP: Final = 20

@@ -35,8 +35,8 @@ from kvql_server.sql.expressions.fields import json_in
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.history.effects import Effects, Write
 from kvql_server.sql.operators.batches import Batch
-from kvql_server.statements.write.assignments import Assignments
-from kvql_server.statements.write.update_delete import Change
+from kvql_server.statements.write.updates.assignments import Assignments
+from kvql_server.statements.write.updates.update_delete import Change
 
 T = TypeVar("T")
 _MEMBER_BYTES: Final = 100

@@ -34,10 +34,10 @@ from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.planning.assignment_targets import EXPIRES_AT
 from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.statements.read import select
-from kvql_server.statements.write.admission import stored
-from kvql_server.statements.write.assignments import end_of, time_of
 from kvql_server.statements.write.collections.changing import no_score, score_of, string_of
 from kvql_server.statements.write.collections.queues import computed
+from kvql_server.statements.write.pair_validation import stored
+from kvql_server.statements.write.updates.assignments import end_of, time_of
 from kvql_server.transaction import Transaction
 
 _COLUMNS: Final = (KEY, "key.type", MEMBER, SCORE, VALUE, EXPIRES_AT)

@@ -18,7 +18,7 @@ from kvql_server.request.key_rule import check_keys
 from kvql_server.request.memory import Unwritten
 from kvql_server.sql.costing import count_steps
 from kvql_server.statements.keys import KEY_VALUE, many
-from kvql_server.statements.write.admission import stored
+from kvql_server.statements.write.pair_validation import stored
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.read_digest import POPPED
 
@@ -58,7 +58,7 @@ async def computed(transaction: Transaction, call: Call, given: pb.Values) -> li
     if not given.expressions:
         return values
     from kvql_server.sql.expressions import Scope
-    from kvql_server.statements.write.pair_values import value_of
+    from kvql_server.statements.write.put_values import value_of
 
     steps = 0
     with Unwritten(call.lane.account) as unwritten:

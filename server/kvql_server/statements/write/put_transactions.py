@@ -18,7 +18,7 @@ from kvql_server.model.validation import is_head
 from kvql_server.request.context import Call
 from kvql_server.request.idempotency import Key
 from kvql_server.sql.history import statement_text
-from kvql_server.statements.write.runs import PUT, Run
+from kvql_server.statements.write.put_decoding import PUT, Run
 from kvql_server.transaction import Transaction
 
 _NAMESPACES, _ROLES, _USERS = [(prefix, prefix_end(prefix)) for prefix in (NAMESPACE, ROLE, USER)]

@@ -27,8 +27,8 @@ from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library.json_concatenation_guard import Glued, unglued
-from kvql_server.statements.write.pair_values import lines_of, value_of
-from kvql_server.statements.write.runs import UPDATE, Run
+from kvql_server.statements.write.put_decoding import UPDATE, Run
+from kvql_server.statements.write.put_values import lines_of, value_of
 from kvql_server.statements.write.wrong_names import check_pair
 from kvql_server.transaction import Transaction
 

@@ -32,7 +32,7 @@ from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.request.value_rule import value_rule
 from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.statements.keys import exists, missing
-from kvql_server.statements.write.applying import make_room
+from kvql_server.statements.write.row_writer import make_room
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.interfaces import Decided
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED

@@ -1,4 +1,4 @@
-"""Check what a pair must satisfy before it is written, whatever statement writes it."""
+"""Validate a pair before it is written, whichever statement writes it."""
 
 from __future__ import annotations
 
@@ -121,8 +121,8 @@ class Admission:
         self.check_values((value,), item, kept)
         return value
 
-    # The next three methods convert many rows a column at a time, for ``encoder``. Each returns the JSON texts of the
-    # members to store, with a line for each row. An error may be that of any wrong row.
+    # The next three methods convert many rows a column at a time, for ``inserts.bulk_encoder``. Each returns the JSON
+    # texts of the members to store, with a line for each row. An error may be that of any wrong row.
 
     def value_columns(self, given: Mapping[str, Sequence[Any]], rules: Rules) -> dict[str, bytes]:
         """Convert the SQL values of some declared fields. A column that is ``bytes`` has been converted already."""

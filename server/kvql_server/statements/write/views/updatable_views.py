@@ -5,10 +5,10 @@ The user needs the right to write on each view on the way and on the table, as a
 These are the steps of ``UPDATE large_pots SET size = 9``, on a view:
 
 1. The statement fails at its first step, because its target has no pairs. The executor then calls
-   ``statements.write.through_views``.
-2. ``sql.ddl_printing.updatable`` prints the view's query for the rules of the statement. ``write.view_columns``
-   replaces each column of the view with the expression behind it, and adds the view's WHERE. This is repeated for a
-   view on a view.
+   ``statements.write.views.updatable_views``.
+2. ``sql.ddl_printing.updatable`` prints the view's query for the rules of the statement.
+   ``write.views.column_rewriting`` replaces each column of the view with the expression behind it, and adds the view's
+   WHERE. This is repeated for a view on a view.
 3. The rewritten request runs like any other write. For CHECK OPTION, a query then reads the written rows.
 
 A view keeps its query when a table or column is renamed; ``catalog.view_names`` translates the names in it. A
@@ -38,8 +38,10 @@ from kvql_server.sql.ddl_printing.updatable import TARGET
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.library.environment import Rules, rules_of, rules_of_view
 from kvql_server.statements.read import select
-from kvql_server.statements.write import insert, sequences, update_delete
-from kvql_server.statements.write.view_columns import Translation
+from kvql_server.statements.write import sequences
+from kvql_server.statements.write.inserts import insert
+from kvql_server.statements.write.updates import update_delete
+from kvql_server.statements.write.views.column_rewriting import Translation
 from kvql_server.transaction import Transaction
 
 _VERBS: Final = {"insert": "insert into", "update_rows": "update", "delete_rows": "delete from"}

@@ -43,16 +43,16 @@ from kvql_server.sql.planning.write_plans import SetPlan
 from kvql_server.sql.planning.writes import Assignment
 from kvql_server.statements.constraints import defaults
 from kvql_server.statements.constraints.declared import default_of, dump_row, unchanged
-from kvql_server.statements.write.admission import Admission, stored
-from kvql_server.statements.write.new_fields import NewFields
-from kvql_server.statements.write.time_forms import MAY_HOLD_TIME, changed_forms
+from kvql_server.statements.write.pair_validation import Admission, stored
+from kvql_server.statements.write.updates.new_field_warnings import NewFields
+from kvql_server.statements.write.updates.time_format_notices import MAY_HOLD_TIME, changed_forms
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql_server.engines.pair_columns import PairColumns
     from kvql_server.sql.expressions.likely_mistakes.assigned import AssignmentCheck
-    from kvql_server.statements.write.edits import Editor
-    from kvql_server.statements.write.members import Edited
+    from kvql_server.statements.write.updates.bulk_json_set import Edited
+    from kvql_server.statements.write.updates.document_edits import Editor
 
 ONLY_DOCUMENTS = "to update only JSON values, add WHERE key.type = 'JSON'"
 _MANY = 32
@@ -113,9 +113,9 @@ class Assignments:
             items.append(Item(self.effects.probe_code(builder)))
         self._editor: Editor | None = None
         if any(one.is_edit for one in self.targets):
-            from kvql_server.statements.write import edits
+            from kvql_server.statements.write.updates import document_edits
 
-            self._editor = edits.Editor(self.targets, builder.skipped)
+            self._editor = document_edits.Editor(self.targets, builder.skipped)
             builder.constants.is_reusable = False  # a prepared statement would not see the editor's notices
         self._check_once(self.targets[-1].step)
         self._sets_declared = all(one.field is not None and not one.rest for one in self.targets)
@@ -258,7 +258,7 @@ class Assignments:
         self, texts: Sequence[str], columns: Sequence[Sequence[Any]], *, only_scalars: bool = False
     ) -> Edited | None:
         """Set the members of many objects, and check the results. Return None unless all is well."""
-        from kvql_server.statements.write.members import Edited, with_members
+        from kvql_server.statements.write.updates.bulk_json_set import Edited, with_members
 
         paths = [one.path for one in self.targets]
         order = [field.name for field in self._admission.fields]
@@ -279,7 +279,7 @@ class Assignments:
         """Do the work of ``apply_all`` for a clause with FOR or REMOVE."""
         if self._admission.complete is not None or self.new_fields.notices():  # a later pair may have the field
             return None
-        from kvql_server.statements.write.members import with_items
+        from kvql_server.statements.write.updates.bulk_json_set import with_items
 
         values = with_items([entry.value for entry in entries], self.targets, rows)
         if not values or set(map(type, values)) != {Json} or not self._admission.admits_values(values):

@@ -1,4 +1,4 @@
-"""Decide what an INSERT does with a row that exists already."""
+"""Apply ON CONFLICT: decide what an INSERT does with a row that already exists."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from kvql_server.sql.history.actions import proposes_several
 from kvql_server.sql.planning.write_column_usage import path_in
 from kvql_server.sql.planning.write_plans import ConflictPlan
 from kvql_server.statements.keys import exists
-from kvql_server.statements.write.admission import Admission
-from kvql_server.statements.write.assignments import Assignments
-from kvql_server.statements.write.upsert_facts import UpsertFacts
+from kvql_server.statements.write.inserts.upsert_undo_metadata import UpsertFacts
+from kvql_server.statements.write.pair_validation import Admission
+from kvql_server.statements.write.updates.assignments import Assignments
 from kvql_server.statements.write.wrong_names import WrongNames
 from kvql_server.transaction import Transaction
 
@@ -58,9 +58,9 @@ class Conflicts:
         self.by_key, self.indexes = False, list[Index]()
         """Whether the statement handles existing keys, and the unique indexes whose conflicts it handles."""
         if has_clause or command.resolution:
-            from kvql_server.statements.write import arbiters
+            from kvql_server.statements.write.inserts import conflict_indexes
 
-            self.by_key, self.indexes = arbiters.of(call.request, namespace, record)
+            self.by_key, self.indexes = conflict_indexes.of(call.request, namespace, record)
         if self.indexes and sql_context(call).records_reads:  # their values choose the row
             chosen_by = {path for index in self.indexes for path in recorded_reads.of_index(index, record.fields)}
             transaction.writes.record(recorded_reads.line_of(record.storage_of(namespace), (), chosen_by))

@@ -1,4 +1,4 @@
-"""Carry out INSERT INTO. The module ``insert_rows`` reads the rows, and ``applying`` writes them."""
+"""Carry out INSERT INTO. The module ``insert_rows`` reads the rows, and ``row_writer`` writes them."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from kvql_server.sql import expressions
 from kvql_server.sql.costing import total_steps
 from kvql_server.sql.planning.write_plans import InsertPlan
 from kvql_server.sql.scans.explain import Stage, explained, with_totals
-from kvql_server.statements.write import loads
-from kvql_server.statements.write.applying import Applier
-from kvql_server.statements.write.assignments import time_of
-from kvql_server.statements.write.conflicts import Conflicts
-from kvql_server.statements.write.insert_rows import Selected, Source, SourceOf, Values, source_of
+from kvql_server.statements.write import import_bulk_commits
+from kvql_server.statements.write.inserts.insert_rows import Selected, Source, SourceOf, Values, source_of
+from kvql_server.statements.write.inserts.on_conflict import Conflicts
 from kvql_server.statements.write.planning import plan_insert
+from kvql_server.statements.write.put_decoding import DEFAULT_TTL
 from kvql_server.statements.write.returning import Returning
-from kvql_server.statements.write.runs import DEFAULT_TTL
+from kvql_server.statements.write.row_writer import Applier
+from kvql_server.statements.write.updates.assignments import time_of
 from kvql_server.transaction import Transaction
 
 _MANY_VALUES: Final = 2048
@@ -65,7 +65,7 @@ async def _insert(transaction: Transaction, call: Call, source: SourceOf, writte
     if command.separate_rows and command.resolution == "REPLACE" and _replaces_related_rows(record):
         raise _not_together()
     if transaction.writes.is_load:
-        loads.check(transaction, call, namespace, record)
+        import_bulk_commits.check(transaction, call, namespace, record)
     transaction.will_read(("value", "key.ttl"))
     with closing(await source(transaction, call, namespace, record)) as rows, ExitStack() as opened:
         stage = Stage("insert", f"{rows.shown} into namespace {namespace}{_shown(command)}".strip(), target=namespace)

@@ -13,7 +13,17 @@ from kvql_server.request.context import Call
 from kvql_server.request.key_rule import padded
 from kvql_server.sql.history import statement_text
 from kvql_server.statements.keys import AT_ONCE_MAX, UPDATE_HINT, exists, many, missing
-from kvql_server.statements.write.runs import PUT, UPDATE, UPSERT, Run, access, check, compute, note_replaced, read
+from kvql_server.statements.write.put_decoding import (
+    PUT,
+    UPDATE,
+    UPSERT,
+    Run,
+    access,
+    check,
+    compute,
+    note_replaced,
+    read,
+)
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED, UPSERTED
 
@@ -36,9 +46,9 @@ async def carry_out(transaction: Transaction, call: Call, run: Run) -> Result:
     namespace = call.namespace()
     record, new = await access(transaction, call, run, namespace)
     if transaction.writes.is_load:
-        from kvql_server.statements.write import loads
+        from kvql_server.statements.write import import_bulk_commits
 
-        loads.check(transaction, call, namespace, record)
+        import_bulk_commits.check(transaction, call, namespace, record)
     run.keys = padded(record, run.keys)
     if new:
         transaction.put(SYSTEM_NAMESPACE, NAMESPACE + namespace, encode(record), None)
@@ -49,9 +59,9 @@ async def carry_out(transaction: Transaction, call: Call, run: Run) -> Result:
     # each statement must see the new values that the statements before it have written
     for index, bounds in enumerate(run.bounds()):
         statement = run.only(*bounds)
-        from kvql_server.statements.write import old_values
+        from kvql_server.statements.write import read_modify_write
 
-        doubts = await old_values.fill_in(transaction, call, statement, namespace, record.fields)
+        doubts = await read_modify_write.fill_in(transaction, call, statement, namespace, record.fields)
         slips = await _write_all(transaction, call, statement, namespace, record, index)
         notices += doubts or slips
     return Result(row_count=len(run.keys), completed=run.count, notices=notices)
@@ -94,7 +104,7 @@ async def _write_all(
 
 async def _put_objects(transaction: Transaction, call: Call, run: Run, namespace: str, expires_at: int | None) -> bool:
     """Write a PUT whose values are columns. Return False, and write nothing, if a key exists."""
-    from kvql_server.statements.write.encoder import are_new
+    from kvql_server.statements.write.inserts.bulk_encoder import are_new
 
     if len(run.keys) < _MANY or not await are_new(transaction, call, namespace, run.keys):
         return False

@@ -1,4 +1,4 @@
-"""Find the facts of a row that an upsert inserts, because there was none to update.
+"""Work out the undo metadata (*facts*) for a row that an upsert inserts because there was none to update.
 
 An accident may have deleted that row. Its undo must then know what the statement would have done to it. With
 ``VALUES (?, 1) ON CONFLICT DO UPDATE SET n = n + 1``, the new 1 is an addition to nothing; with ``VALUES (?, 100)`` it

@@ -24,7 +24,7 @@ from kvql_server.model import validation
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps, uses
 from kvql_server.statements.keys import AT_ONCE_MAX, PUTS_AT_ONCE_MAX, UPDATE_HINT, exists, many, missing
-from kvql_server.statements.write.admission import Admission
+from kvql_server.statements.write.pair_validation import Admission
 from kvql_server.transaction import Transaction
 
 DEFAULT_TTL: Final = "default_ttl"
@@ -114,11 +114,13 @@ async def read(call: Call) -> Run:
     command = call.request.write
     objects = None
     if command.values.member_names:
-        from kvql_server.statements.write import encoder
+        from kvql_server.statements.write.inserts import bulk_encoder
 
         if command.values.types.strip(bytes([JSON])) or command.values.expressions:
             raise errors.error(errors.INVALID, "with member columns, all values must be JSON")
-        objects = await encoder.validated(call, await encoder.received(call, command.values, len(command.values.types)))
+        objects = await bulk_encoder.validated(
+            call, await bulk_encoder.received(call, command.values, len(command.values.types))
+        )
     return await many(call, len(command.keys), _read, call, objects)
 
 
@@ -193,7 +195,7 @@ def check(
     admission, failures = Admission(transaction, call, namespace, record), run.not_computed.copy()
     has_twice = run.mode == PUT and run.sizes is not None and not _are_different(run.keys)
     if type(run.values) is not list and admission.fields and admission.reach is None and not has_twice:
-        from kvql_server.statements.write.encoder import EncodedRows, Encoder
+        from kvql_server.statements.write.inserts.bulk_encoder import EncodedRows, Encoder
 
         if type(encoded := Encoder(admission, transaction.time).of_objects(run.values, run.keys)) is EncodedRows:
             run.values = encoded.values
@@ -239,8 +241,8 @@ def _are_different(keys: Sequence[str]) -> bool:
 
 async def compute(call: Call, run: Run, now: int) -> None:
     """Replace the expressions in PUT, UPDATE or UPSERT statements by their values. Expressions that need the old pair
-    are left for the module ``old_values``. Call this before the snapshot is taken, because it may let other requests
-    run."""
+    are left for the module ``read_modify_write``. Call this before the snapshot is taken, because it may let other
+    requests run."""
     if not call.request.write.values.expressions or pb.Expression not in set(map(type, run.values)):
         return
     from kvql_server.request.memory import Unwritten
@@ -257,12 +259,12 @@ async def _compute_each(call: Call, run: Run, now: int, counted: Callable[[Any],
             if type(value) is not pb.Expression:
                 continue
             run.values[at] = None
-            # leave expressions that need the old pair to the module ``old_values``
+            # leave expressions that need the old pair to the module ``read_modify_write``
             if run.mode == PUT or not names_columns(value):
                 await call.work.turn()
                 try:
                     from kvql_server.sql.expressions import Scope
-                    from kvql_server.statements.write.pair_values import value_of
+                    from kvql_server.statements.write.put_values import value_of
 
                     new, _, _ = await value_of(call, now, value, Scope())
                     run.values[at] = counted(new)

@@ -9,7 +9,7 @@ import pytest
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.statements.constraints import columns, declared
-from kvql_server.statements.write import encoder, insert_rows
+from kvql_server.statements.write.inserts import bulk_encoder, insert_rows
 
 import kvql
 from kvql.client.base import BaseClient
@@ -76,14 +76,14 @@ def imported(folder, table, file):
 @pytest.mark.parametrize("kind", MEMBERS)
 def test_columns_store_what_single_rows_do(tmp_path, monkeypatch, kind):
     choices = random.Random(kind)
-    of_objects = encoder.Encoder.of_objects
+    of_objects = bulk_encoder.Encoder.of_objects
     converted = []
 
     def counted(self, objects, keys):
         converted.extend((found := of_objects(self, objects, keys)) or ())
         return found
 
-    monkeypatch.setattr(encoder.Encoder, "of_objects", counted)
+    monkeypatch.setattr(bulk_encoder.Encoder, "of_objects", counted)
     for member in [*MEMBERS[kind], "null", None]:
         table = f"CREATE TABLE t (id bigint, a {kind}{choices.choice(RULES)}{choices.choice(EXTRAS)})"
         odd = "" if member is None else f', "a": {member}'

@@ -24,7 +24,7 @@ from kvql_server.engines.json_field_columns import member_columns
 from kvql_server.request.context import Call
 from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.statements.keys import many
-from kvql_server.statements.write.admission import Admission
+from kvql_server.statements.write.pair_validation import Admission
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:

@@ -25,11 +25,11 @@ from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.planning.names import Pairs
-from kvql_server.statements.write.assignments import Assigned, Assignments
-from kvql_server.statements.write.conflicts import Conflicts
-from kvql_server.statements.write.encoder import EncodedRows, Proposed, are_new
-from kvql_server.statements.write.generated_keys import keys_for
+from kvql_server.statements.write.inserts.bulk_encoder import EncodedRows, Proposed, are_new
+from kvql_server.statements.write.inserts.generated_keys import keys_for
+from kvql_server.statements.write.inserts.on_conflict import Conflicts
 from kvql_server.statements.write.returning import Returning
+from kvql_server.statements.write.updates.assignments import Assigned, Assignments
 from kvql_server.transaction import Transaction, scratch
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED
 from kvql_server.transaction.write_set import has_none

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from kvql_server.statements.write import members
+from kvql_server.statements.write.updates import bulk_json_set
 from kvql_shell.formatting.layout import laid_out
 from kvql_shell.formatting.words import words
 
@@ -73,7 +73,7 @@ def test_many_copies_of_a_long_value_are_refused_early(con, change):
 def test_many_pairs_get_the_same_texts_as_single_ones(con, odd, change, monkeypatch):
     con.execute("INSERT INTO main (key, value) SELECT 'k' || n, value FROM main, generate_series(1, 1500) AS n")
     con.execute(f'PUT z {{"items": [{odd}]}}')
-    with_items, results = members.with_items, []
+    with_items, results = bulk_json_set.with_items, []
 
     def texts():
         con.execute("BEGIN")
@@ -82,10 +82,10 @@ def test_many_pairs_get_the_same_texts_as_single_ones(con, odd, change, monkeypa
         con.execute("ROLLBACK")
         return rows
 
-    monkeypatch.setattr(members, "with_items", lambda *given: results.append(with_items(*given)) or results[-1])
+    monkeypatch.setattr(bulk_json_set, "with_items", lambda *given: results.append(with_items(*given)) or results[-1])
     together = texts()
     assert any(results)
-    monkeypatch.setattr(members, "with_items", lambda *_: None)
+    monkeypatch.setattr(bulk_json_set, "with_items", lambda *_: None)
     assert texts() == together
 
 

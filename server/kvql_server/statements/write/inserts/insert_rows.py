@@ -51,10 +51,11 @@ from kvql_server.statements.constraints import declared, defaults
 from kvql_server.statements.constraints.columns import decoded
 from kvql_server.statements.keys import many
 from kvql_server.statements.read import select
-from kvql_server.statements.write import encoder, loads
-from kvql_server.statements.write.admission import Admission
-from kvql_server.statements.write.assignments import end_of, for_column, time_of
-from kvql_server.statements.write.encoder import EncodedRows, Encoder, Proposed, joined
+from kvql_server.statements.write import import_bulk_commits
+from kvql_server.statements.write.inserts import bulk_encoder
+from kvql_server.statements.write.inserts.bulk_encoder import EncodedRows, Encoder, Proposed, joined
+from kvql_server.statements.write.pair_validation import Admission
+from kvql_server.statements.write.updates.assignments import end_of, for_column, time_of
 from kvql_server.transaction import Transaction, write_set
 
 if TYPE_CHECKING:
@@ -118,7 +119,7 @@ async def _objects(transaction: Transaction, call: Call, namespace: str, record:
     convert = Converter(transaction, call, namespace, record, command.width)
     if convert.named != [KEY, VALUE][-command.width :]:
         raise errors.error(errors.INVALID, "member columns can only be inserted as whole values")
-    objects = await encoder.received(call, given, count)
+    objects = await bulk_encoder.received(call, given, count)
     keys = await many(call, count, in_parts, given.texts) if has_keys else None
     return Columns(count, partial(convert.objects, transaction, call, objects, keys))
 
@@ -230,7 +231,7 @@ class Converter:
         values: Sequence[Json] = objects
         uncounted = [field for field in self.counted if field.name not in objects.names]
         if uncounted:  # invalid JSON must not use up any numbers
-            values = await encoder.validated(call, objects)
+            values = await bulk_encoder.validated(call, objects)
         # an identity column may also take a number in the place of NULL
         is_usual = all(field.identity != ON_NULL or field in uncounted for field in self.counted)
         if isinstance(values, ObjectColumns) and is_usual:
@@ -239,7 +240,7 @@ class Converter:
                 objects = objects.with_numbers(name, numbers)
             if (encoded := await self._encoded_pieces(call, objects, keys)) is not None:
                 return encoded
-        values = await encoder.validated(call, objects)
+        values = await bulk_encoder.validated(call, objects)
         rows = list(zip(values) if keys is None else zip(keys, values, strict=True))
         return await self.rows(transaction, call, rows, 1)
 
@@ -253,7 +254,7 @@ class Converter:
         for piece in objects.split():
             start = end
             end += len(piece)
-            page = await encoder.aside(call, piece, self._encoder.of_objects, piece, keys and keys[start:end])
+            page = await bulk_encoder.aside(call, piece, self._encoder.of_objects, piece, keys and keys[start:end])
             if page is None:
                 return None
             pages.append(page)
@@ -264,10 +265,12 @@ class Converter:
         uncounted = [field for field in self.counted if field.name not in self.named]
         numbers = await self._numbers(transaction, call, uncounted, len(objects))
         given = {**objects.members, **numbers}
-        encoded = await encoder.aside(call, objects, self._encoder.of_values, given, len(objects), None, self._rules)
+        encoded = await bulk_encoder.aside(
+            call, objects, self._encoder.of_values, given, len(objects), None, self._rules
+        )
         if encoded is not None:
             return encoded
-        values = await encoder.aside(call, objects, values_of, list(filter(None, self.fields)), objects)
+        values = await bulk_encoder.aside(call, objects, values_of, list(filter(None, self.fields)), objects)
         return await self._one_by_one(call, zip(*values, *numbers.values(), strict=True), 1, 1)
 
     async def _one_by_one(self, call: Call, rows: Iterable[Any], number: int, step: int) -> list[Proposed]:
@@ -313,7 +316,7 @@ class Converter:
                 column[:] = self._early.pop(field.name)
             if missing in column:
                 if transaction.writes.is_load and column.count(missing) < len(column):
-                    raise loads.refusal("the numbers of a sequence depend on which other rows are stored")
+                    raise import_bulk_commits.refusal("the numbers of a sequence depend on which other rows are stored")
                 await fill(transaction, call, field.sequence, column, missing)
                 for (at, whole), number in zip(wholes.items(), column, strict=False):
                     whole[field.name] = number

@@ -27,12 +27,12 @@ from kvql_server.sql.planning.writes import from_clause
 from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.statements.read.metadata_name_hints import correct_hints
 from kvql_server.statements.write import batches
-from kvql_server.statements.write.admission import Admission
-from kvql_server.statements.write.applying import Applier
-from kvql_server.statements.write.assignments import Assignments, time_of
 from kvql_server.statements.write.batches import Batches
+from kvql_server.statements.write.pair_validation import Admission
 from kvql_server.statements.write.planning import freeze_for, plan_write
 from kvql_server.statements.write.returning import Returning
+from kvql_server.statements.write.row_writer import Applier
+from kvql_server.statements.write.updates.assignments import Assignments, time_of
 from kvql_server.statements.write.wrong_names import Earlier, PlannedNames
 from kvql_server.transaction import Transaction
 

@@ -1,4 +1,4 @@
-"""Notice when SET replaces a time of fixed width, as ``type=`` stores it, by the text of a TIMESTAMP.
+"""Add a notice when SET replaces a fixed-width time string, as ``type=`` stores it, with the text of a TIMESTAMP.
 
 That text always has a zone, and no fraction of zero. Programs rely on it, and a namespace does not record that its
 documents are typed. So the result stays, with a doubt.

@@ -1,4 +1,4 @@
-"""Carry out a run of PUT, UPDATE or UPSERT statements outside BEGIN … COMMIT, part by part.
+"""Execute a batch (a *run*) of PUT, UPDATE or UPSERT statements outside BEGIN … COMMIT, part by part.
 
 A client sends a run with a ``Request.repeat_key`` again if the answer is lost. Then the record of the log that contains
 a part also stores how many statements are done. So the repeated request goes on there, also on another server.
@@ -20,8 +20,8 @@ from kvql_server.request.context import Call
 from kvql_server.request.errors import NotAdmitted, engine_error
 from kvql_server.request.idempotency import WHOLE, Key, Progress, final, progress
 from kvql_server.statements.keys import ERRORS_MAX
-from kvql_server.statements.write.own_commits import Batch, Constrained, checked, outdated, write_together
-from kvql_server.statements.write.runs import Run, compute, read
+from kvql_server.statements.write.put_autocommit import Batch, Constrained, checked, outdated, write_together
+from kvql_server.statements.write.put_decoding import Run, compute, read
 
 
 class Diverted(Exception):

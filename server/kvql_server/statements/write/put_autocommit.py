@@ -1,4 +1,4 @@
-"""Check and commit a part of a run of PUT, UPDATE or UPSERT statements, each as a commit of its own.
+"""Validate and commit part of a batch (a *run*) of PUT, UPDATE or UPSERT statements, each as a separate commit.
 
 All statements are checked against the same snapshot, and then the engine gets all commits in one call.
 """
@@ -25,8 +25,16 @@ from kvql_server.request.errors import engine_error
 from kvql_server.request.idempotency import Key
 from kvql_server.sql.history import retention, statement_text
 from kvql_server.statements.keys import ERRORS_MAX, UPDATE_HINT, exists, missing
-from kvql_server.statements.write import committing
-from kvql_server.statements.write.runs import PUT, UPDATE, Run, check, granted, invalid_everywhere, note_replaced
+from kvql_server.statements.write import put_transactions
+from kvql_server.statements.write.put_decoding import (
+    PUT,
+    UPDATE,
+    Run,
+    check,
+    granted,
+    invalid_everywhere,
+    note_replaced,
+)
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import duplicate_error
 from kvql_server.transaction.statement_writes import StatementWrites
@@ -63,7 +71,7 @@ async def checked(call: Call, run: Run) -> Batch:
         batch.failures = check(snapshot, call, run, namespace, record)
         batch.notices = writes.notices
         if record.has_collections and run.mode != PUT:
-            guards = await committing.without_heads(snapshot, batch.storage, run.keys)
+            guards = await put_transactions.without_heads(snapshot, batch.storage, run.keys)
             batch.meets_head = guards is None
             batch.head_guards = guards or []
     return batch
@@ -109,7 +117,9 @@ class Batch:
 
     @property
     def relied(self) -> list[base.Guard]:
-        return committing.relied(self.call, self.checked_at, None if self.completed else self.key) + self.head_guards
+        return (
+            put_transactions.relied(self.call, self.checked_at, None if self.completed else self.key) + self.head_guards
+        )
 
     @property
     def puts(self) -> base.PutRun | None:
@@ -250,7 +260,7 @@ async def _put(batch: Batch) -> None:
             end = await _first_existing(batch, end)
         batch.forget_after(end)
     indexes = [index for index in range(end) if index not in failures] if failures else range(end)
-    await batch.commit(indexes, committing.built(batch.call, run, batch.storage, indexes))
+    await batch.commit(indexes, put_transactions.built(batch.call, run, batch.storage, indexes))
 
 
 async def _plain_puts(batch: Batch) -> bool:

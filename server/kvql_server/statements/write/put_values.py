@@ -18,7 +18,7 @@ from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.history import recorded_reads
 from kvql_server.sql.history.effects import Effects, Write, inputs_of, needs_value
-from kvql_server.statements.write.admission import stored
+from kvql_server.statements.write.pair_validation import stored
 
 
 async def value_of(

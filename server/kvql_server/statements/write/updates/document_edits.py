@@ -30,7 +30,7 @@ from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.wildcards import added_size, note_skipped
 from kvql_server.sql.planning.assignment_targets import Path, Target, from_one, position
-from kvql_server.statements.write.new_fields import NewFields
+from kvql_server.statements.write.updates.new_field_warnings import NewFields
 
 Place: TypeAlias = tuple[Any, Path]
 """A member or item that exists: the object or array that contains it, and its whole path, without negative indexes."""
