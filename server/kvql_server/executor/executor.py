@@ -40,10 +40,10 @@ from kvql_server.sql.context import SqlContext, sql_context
 from kvql_server.sql.costing import uses_only
 from kvql_server.sql.history import retention
 from kvql_server.statements.watching.running_watches import Watches
-from kvql_server.system.accounts import STATEMENT_TIMEOUT, Account
 from kvql_server.system.cached import cached
 from kvql_server.system.clock import Clock, SystemClock
 from kvql_server.system.settings import Settings
+from kvql_server.system.user_limits import STATEMENT_TIMEOUT, Account
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:

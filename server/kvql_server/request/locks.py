@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from kvql_server.request.distributed_locks.coordinator import Coordinator
     from kvql_server.request.running_request import Work
     from kvql_server.request.session_state import Lane
-    from kvql_server.system.accounts import Account
+    from kvql_server.system.user_limits import Account
 
 LOCK_BYTES: Final = 450
 """The estimated memory of one lock."""

@@ -7,7 +7,7 @@ from typing import Any, Final, Self
 
 from kvql import errors
 from kvql.values import Json
-from kvql_server.system.accounts import Account, Held
+from kvql_server.system.user_limits import Account, Held
 
 _SAMPLE: Final = 16
 _SHORT_BYTES: Final = 1_024

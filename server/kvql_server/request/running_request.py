@@ -15,8 +15,8 @@ from kvql.errors import Error
 from kvql.protocol.codec import encode_rows
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.system.accounts import Account, Held
 from kvql_server.system.settings import Settings
+from kvql_server.system.user_limits import Account, Held
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.origin import Origin
 from kvql_server.request.running_request import Work
 from kvql_server.request.search_path import NO_SESSION, SearchPath
-from kvql_server.system.accounts import Account
+from kvql_server.system.user_limits import Account
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:

@@ -12,8 +12,8 @@ from kvql_server.catalog.auth import Principal, Subject
 from kvql_server.request.running_request import Work
 from kvql_server.request.search_path import SearchPath, TemporarySchemas
 from kvql_server.request.session_state import Lane
-from kvql_server.system.accounts import Account, Pace, row_limits
 from kvql_server.system.figures import Figures
+from kvql_server.system.user_limits import Account, Pace, row_limits
 
 if TYPE_CHECKING:
     from kvql_server.request.locks import Locker, LockTable, Wait

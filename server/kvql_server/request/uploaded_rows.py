@@ -9,7 +9,7 @@ from kvql import errors
 from kvql.protocol.inputs import SENT_BYTES_MAX
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.context import Call
-from kvql_server.system.accounts import Account, Held
+from kvql_server.system.user_limits import Account, Held
 
 KEPT_S = 60.0
 _OVERHEAD_BYTES: Final = 512

@@ -24,8 +24,8 @@ from kvql_server.request.search_path import schemas_in
 from kvql_server.sql import setting_values
 from kvql_server.sql.expressions.library.casts import TRUTHS
 from kvql_server.sql.expressions.library.environment import Rules
-from kvql_server.system.accounts import IDLE_TIMEOUT, STATEMENT_TIMEOUT, Account
 from kvql_server.system.settings import Settings
+from kvql_server.system.user_limits import IDLE_TIMEOUT, STATEMENT_TIMEOUT, Account
 
 VERSION: Final = "15.0"
 COMMENT: Final = "kvql.comment"

@@ -27,7 +27,7 @@ from kvql_server.statements.admin import roles, sequence_access
 from kvql_server.statements.admin.grants import written
 from kvql_server.statements.write.inserts.insert_rows import constant_keys
 from kvql_server.statements.write.put_decoding import UPDATE
-from kvql_server.system.accounts import limit_text
+from kvql_server.system.user_limits import limit_text
 from kvql_server.transaction import Transaction
 
 COLUMNS: Final = (

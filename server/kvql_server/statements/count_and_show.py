@@ -22,7 +22,7 @@ from kvql_server.sql.expressions.traps import resembles_glob
 from kvql_server.sql.scans.pairs import read
 from kvql_server.statements import keys
 from kvql_server.statements.admin import dropped
-from kvql_server.system.accounts import limit_text
+from kvql_server.system.user_limits import limit_text
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.read_digest import EXISTENCE
 

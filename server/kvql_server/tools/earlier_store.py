@@ -40,9 +40,9 @@ from kvql_server.engines.hashtable.table import ALWAYS
 from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.sql.history import retention
 from kvql_server.sql.history.as_of import describe_period
-from kvql_server.system.accounts import MAX_UNREVIEWED_ROWS
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import MONGODB
+from kvql_server.system.user_limits import MAX_UNREVIEWED_ROWS
 from kvql_server.tools import new_folder, places
 from kvql_server.tools.backup import Backup, copy_store
 from kvql_server.tools.targets import NoBackup

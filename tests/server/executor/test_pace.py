@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import count
 
 import pytest
-from kvql_server.system.accounts import Pace
+from kvql_server.system.user_limits import Pace
 
 from tests.server.support import PUT, Wire, command, get, put, request, write
 from tests.servers import WAIT_S, wait_until

@@ -15,7 +15,7 @@ from kvql_server.engines.base import Clear, Delete, Put, Write, at_once
 from kvql_server.engines.hashtable.large_commits import LargeCommit
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.executor import step
-from kvql_server.system.accounts import Account, Held
+from kvql_server.system.user_limits import Account, Held
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.write_set import WriteSet
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from kvql_server.engines import peers
 from kvql_server.request.context import Call
-from kvql_server.system.accounts import Account
+from kvql_server.system.user_limits import Account
 
 _POLL_S: Final = 0.01
 _NUMBERS: Final = count()

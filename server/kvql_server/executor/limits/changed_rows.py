@@ -35,7 +35,7 @@ from kvql_server.executor.limits.space import Space
 from kvql_server.model.validation import is_head
 from kvql_server.request.context import Call
 from kvql_server.statements.write import batches
-from kvql_server.system.accounts import MAX_CHANGED_ROWS, MAX_UNREVIEWED_ROWS, limit_text, row_limits
+from kvql_server.system.user_limits import MAX_CHANGED_ROWS, MAX_UNREVIEWED_ROWS, limit_text, row_limits
 from kvql_server.transaction import Transaction
 
 _WRITES_PER_ROW: Final = 8

@@ -28,7 +28,7 @@ from kvql_server.executor.limits.commit_effects import CommitEffects, Effect
 from kvql_server.request.context import Call
 from kvql_server.request.idempotency import OUTCOME
 from kvql_server.sql.history import retention
-from kvql_server.system.accounts import MAX_CHANGED_ROWS, irreversible
+from kvql_server.system.user_limits import MAX_CHANGED_ROWS, irreversible
 from kvql_server.transaction.sequence_jumps import SKIPPED
 
 HARMLESS: Final = frozenset({

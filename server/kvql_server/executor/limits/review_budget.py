@@ -29,7 +29,7 @@ from kvql_server.engines.sizes import pair_bytes
 from kvql_server.executor.limits.commit_effects import CommitEffects
 from kvql_server.executor.limits.space import Space
 from kvql_server.request.context import Call
-from kvql_server.system.accounts import MAX_UNREVIEWED_ROWS, limit_text
+from kvql_server.system.user_limits import MAX_UNREVIEWED_ROWS, limit_text
 from kvql_server.transaction import Transaction
 
 EXTRA_COMMITS_MAX: Final = 10_000

@@ -22,7 +22,7 @@ from kvql_server.request.errors import about
 from kvql_server.request.idempotency import Key, fence, refused_inside
 from kvql_server.request.session_state import Lane
 from kvql_server.sql.history import read_digest_recording, retention
-from kvql_server.system.accounts import Held
+from kvql_server.system.user_limits import Held
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import changed_error, conflict_error
 from kvql_server.transaction.expired import Expired

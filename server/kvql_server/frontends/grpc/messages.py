@@ -11,7 +11,7 @@ from google.protobuf.message import DecodeError
 
 from kvql import errors
 from kvql.errors import Error
-from kvql_server.system.accounts import Account
+from kvql_server.system.user_limits import Account
 
 T = TypeVar("T")
 READ_AT_ONCE_MAX: Final = 64

@@ -68,7 +68,7 @@ from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import STOPPED, OpenSession
 from kvql_server.statements.watching.positions import Progress
 from kvql_server.statements.watching.watcher import Watching
-from kvql_server.system.accounts import IDLE_TIMEOUT, Held
+from kvql_server.system.user_limits import IDLE_TIMEOUT, Held
 
 if TYPE_CHECKING:
     from kvql_server.frontends.grpc.calls import Service

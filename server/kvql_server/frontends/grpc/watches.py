@@ -18,7 +18,7 @@ from kvql_server.frontends.shared.answers import COPIES, LARGE_BYTES, chunks, fi
 from kvql_server.statements.watching.events import Rows
 from kvql_server.statements.watching.positions import Progress
 from kvql_server.statements.watching.watcher import Watching
-from kvql_server.system.accounts import Held
+from kvql_server.system.user_limits import Held
 
 _SHARED_BYTES_MAX: Final = 256 * 1024
 """The maximum size, in bytes, of encoded events that are kept in memory, so that other watches can send them too."""

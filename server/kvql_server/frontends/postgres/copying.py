@@ -26,7 +26,7 @@ from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.text_statements import TextStatement
 from kvql_server.request.context import Call
 from kvql_server.statements.write.inserts.insert_rows import source_of
-from kvql_server.system.accounts import Held
+from kvql_server.system.user_limits import Held
 from kvql_server.transaction import Transaction
 
 _PIECE_BYTES: Final = 128 * 1024

@@ -37,7 +37,7 @@ from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import Activity
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.session_settings import COMMENT, SETTINGS, WEAK_LEVELS, SessionSettings, milliseconds, rules_for
-from kvql_server.system.accounts import IDLE_TIMEOUT, STATEMENT_TIMEOUT
+from kvql_server.system.user_limits import IDLE_TIMEOUT, STATEMENT_TIMEOUT
 
 if TYPE_CHECKING:
     from kvql_server.frontends.postgres.connection import Connection

@@ -19,7 +19,7 @@ from kvql_server.frontends.redis.scripts import evaluation
 from kvql_server.frontends.redis.values import key_of
 from kvql_server.request.context import Call
 from kvql_server.sql.history import read_digest_recording
-from kvql_server.system.accounts import Held
+from kvql_server.system.user_limits import Held
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.read_digest import VALUE, ReadDigest
 

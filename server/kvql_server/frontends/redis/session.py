@@ -44,7 +44,7 @@ from kvql_server.request.scheduler import TURN_S
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.watching.running_watches import watches_of
 from kvql_server.statements.watching.watcher import Watching
-from kvql_server.system.accounts import IDLE_TIMEOUT, Held
+from kvql_server.system.user_limits import IDLE_TIMEOUT, Held
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:

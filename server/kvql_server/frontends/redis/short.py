@@ -36,7 +36,7 @@ from kvql_server.sql.history import statement_text
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.write.pair_validation import Admission
 from kvql_server.statements.write.put_decoding import DEFAULT_TTL
-from kvql_server.system.accounts import Account
+from kvql_server.system.user_limits import Account
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.short import ShortTransaction
 

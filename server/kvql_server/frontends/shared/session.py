@@ -15,7 +15,7 @@ from kvql_server.frontends.shared.backend import Backend
 from kvql_server.request.running_request import Freshness, Work
 from kvql_server.request.session_state import Lane
 from kvql_server.request.sessions import STOPPED, OpenSession
-from kvql_server.system.accounts import Held
+from kvql_server.system.user_limits import Held
 
 
 class LaneSession(OpenSession):

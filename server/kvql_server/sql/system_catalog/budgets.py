@@ -11,7 +11,7 @@ from kvql_server.catalog.records import User
 from kvql_server.catalog.review_ledger import Ledger
 from kvql_server.request.context import Call
 from kvql_server.sql.system_catalog.objects import Schema
-from kvql_server.system.accounts import MAX_UNREVIEWED_ROWS, row_limits
+from kvql_server.system.user_limits import MAX_UNREVIEWED_ROWS, row_limits
 from kvql_server.transaction import Transaction
 
 VIEW: Final = "pg_user_budgets"

@@ -19,7 +19,7 @@ from kvql_server.catalog.records import Grant, Role, User
 from kvql_server.request.context import Call
 from kvql_server.statements.admin import roles, server_settings, sessions, status
 from kvql_server.statements.admin.grants import pattern_of
-from kvql_server.system.accounts import MAX_UNREVIEWED_ROWS, limit_text
+from kvql_server.system.user_limits import MAX_UNREVIEWED_ROWS, limit_text
 from kvql_server.transaction import Transaction
 
 USERS: Final = (

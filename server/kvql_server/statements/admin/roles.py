@@ -17,7 +17,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model import common_errors
 from kvql_server.model.validation import check_user_name
 from kvql_server.request.context import Call
-from kvql_server.system.accounts import row_limits
+from kvql_server.system.user_limits import row_limits
 from kvql_server.transaction import Transaction
 
 

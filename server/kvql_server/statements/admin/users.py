@@ -21,7 +21,7 @@ from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.statements import format_compatibility
 from kvql_server.statements.admin import options, roles
-from kvql_server.system.accounts import IDLE_TIMEOUT, MAX_CHANGED_ROWS, MAX_UNREVIEWED_ROWS, STATEMENT_TIMEOUT
+from kvql_server.system.user_limits import IDLE_TIMEOUT, MAX_CHANGED_ROWS, MAX_UNREVIEWED_ROWS, STATEMENT_TIMEOUT
 from kvql_server.transaction import Transaction
 
 LIMITS: Final[dict[str, options.Reader]] = {

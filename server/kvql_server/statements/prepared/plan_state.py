@@ -43,7 +43,7 @@ from kvql_server.sql.operators.shared_catalog_rows import Listing
 from kvql_server.sql.scans.index_choice import Lookup
 from kvql_server.sql.scans.pushdown import Pushed
 from kvql_server.statements.prepared.codegen import need
-from kvql_server.system.accounts import Held
+from kvql_server.system.user_limits import Held
 from kvql_server.transaction import Transaction
 
 _PACKAGES: Final = ("kvql_server.sql.operators.", "kvql_server.sql.scans.")

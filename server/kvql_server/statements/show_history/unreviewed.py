@@ -14,7 +14,7 @@ from kvql.result import Notice, WarningNotice
 from kvql_server.catalog.review_ledger import Ledger, UnreviewedCommit, storage_hash
 from kvql_server.engines.base import SYSTEM_NAMESPACE, members_storage
 from kvql_server.statements.show_history.history_visibility import Sight
-from kvql_server.system.accounts import MAX_UNREVIEWED_ROWS
+from kvql_server.system.user_limits import MAX_UNREVIEWED_ROWS
 from kvql_server.transaction import Transaction
 
 

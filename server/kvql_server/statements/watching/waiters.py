@@ -27,7 +27,7 @@ from kvql.errors import Error
 from kvql_server.engines import base
 from kvql_server.engines.interests import Interest
 from kvql_server.request.errors import engine_error
-from kvql_server.system.accounts import Held
+from kvql_server.system.user_limits import Held
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:

@@ -35,7 +35,7 @@ from kvql_server.sql.expressions.index_terms import part
 from kvql_server.sql.scans.row_keys import key_of
 from kvql_server.statements import format_compatibility
 from kvql_server.statements.constraints.row_lookup import Table, table_of
-from kvql_server.system.accounts import irreversible
+from kvql_server.system.user_limits import irreversible
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import changed_error
 from kvql_server.transaction.direct import Reader

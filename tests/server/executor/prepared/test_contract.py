@@ -12,7 +12,7 @@ import pytest
 from kvql_server.engines.disk.os_files import OsFile
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.statements.prepared.plan_cache import Statement
-from kvql_server.system.accounts import Pace
+from kvql_server.system.user_limits import Pace
 
 import kvql
 from kvql.compiler import compile_statement

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import grpc
 import pytest
 from kvql_server.frontends.grpc.messages import Budget, Unfinished
-from kvql_server.system.accounts import Account
+from kvql_server.system.user_limits import Account
 
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from kvql_server.system.accounts import Pace
+from kvql_server.system.user_limits import Pace
 
 from tests.server.frontends.redis.wire import Door
 

@@ -2,8 +2,8 @@
 
 import pytest
 from kvql_server.sql.expressions.memory_metering import BATCH_BYTES, Meter
-from kvql_server.system.accounts import Account
 from kvql_server.system.settings import Settings
+from kvql_server.system.user_limits import Account
 
 import kvql
 from kvql import errors

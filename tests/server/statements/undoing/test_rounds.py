@@ -11,7 +11,7 @@ import pytest
 from kvql_server.catalog.auth import Principal
 from kvql_server.executor import step
 from kvql_server.statements.show_history.undone import Replay
-from kvql_server.system.accounts import Account
+from kvql_server.system.user_limits import Account
 
 from kvql.errors import Error
 from tests.repetitions import enough

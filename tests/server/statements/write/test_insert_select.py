@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.executor import Lane, step
-from kvql_server.system.accounts import Account, Held
 from kvql_server.system.settings import Settings
+from kvql_server.system.user_limits import Account, Held
 
 from kvql.compiler import compile_statement
 from kvql.parser import parse

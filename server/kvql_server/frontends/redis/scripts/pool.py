@@ -16,8 +16,8 @@ from kvql.support.packages import install_hint
 from kvql_server.catalog.auth import Principal
 from kvql_server.frontends.redis.scripts.process import Process, lupa_folder
 from kvql_server.request.running_request import Work
-from kvql_server.system.accounts import Account, Held
 from kvql_server.system.settings import MEBIBYTE, Settings
+from kvql_server.system.user_limits import Account, Held
 
 USER_PROCESSES_MAX: Final = 4
 PROCESSES_MAX: Final = 32

@@ -62,7 +62,7 @@ from kvql_server.statements.admin.tables.schema import (
     new_name,
     wrong_kind,
 )
-from kvql_server.system.accounts import irreversible
+from kvql_server.system.user_limits import irreversible
 from kvql_server.transaction import Transaction
 
 _DO: Final = pb.Alteration
