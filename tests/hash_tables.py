@@ -13,9 +13,9 @@ from kvql_server.engines.disk import record
 from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.tools.backup import Backup, copy_store
-from kvql_server.tools.examine import examine
-from kvql_server.tools.targets import FolderTarget
+from kvql_server.tools.store_copy.backup import Backup, copy_store
+from kvql_server.tools.store_copy.destinations import FolderTarget
+from kvql_server.tools.verify.check_store import examine
 
 from tests.folders import Opener, as_program, as_server, save
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from kvql_server.engines.disk.os_files import OsFiles
-from kvql_server.tools.examine import examine
+from kvql_server.tools.verify.check_store import examine
 
 import kvql
 from tests.servers import WAIT_S

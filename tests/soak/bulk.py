@@ -21,7 +21,7 @@ from pathlib import Path
 
 import pytest
 from kvql_server.engines.disk.os_files import OsReader
-from kvql_server.tools.examine import examine
+from kvql_server.tools.verify.check_store import examine
 
 from tests.servers import Server
 from tests.soak import bulk_paths, bulk_player

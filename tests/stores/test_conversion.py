@@ -13,7 +13,7 @@ import pytest
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
 from kvql_server.system.clock import ManualClock
-from kvql_server.tools.examine import examine
+from kvql_server.tools.verify.check_store import examine
 
 from kvql.support.stepping import step
 from tests.folders import Opener, as_server, merge, save

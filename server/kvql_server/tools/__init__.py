@@ -2,11 +2,9 @@
 
 The module ``commands`` has their options and output. The other modules do the work:
 
-- ``examine`` reads a whole store without changing it. ``check_checkpoint`` and ``check_log`` check its files, and
-  ``sequence`` and ``values`` find mistakes that checksums cannot show. ``findings`` describes each damaged place.
-- ``repair`` makes a plan to repair the damage, and carries it out. ``rebuild`` makes a new MANIFEST, the list of files.
-  ``discard`` removes damaged blocks, and ``salvage`` decides which pairs survive that.
-- ``backup`` copies a store that may be in use, and examines the copy. ``source`` reads such a store.
+- ``verify`` checks a whole store for damage, without changing it.
+- ``store_repair`` repairs that damage, and discards damaged blocks on request.
+- ``store_copy`` copies a store that may be in use, and verifies the copy.
 - ``continuous`` keeps a backup at a URL up to date, and restores it.
 - ``status`` shows the size and age of a store. It reads only the log and the beginning of the other files.
 - ``reset_time`` writes a store again if its time is ahead of the system's clock.

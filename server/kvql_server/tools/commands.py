@@ -33,15 +33,15 @@ from kvql_server.system import backup_options
 from kvql_server.system.config import SettingsError
 from kvql_server.system.exits import DAMAGED, FAILED, FOLDER, LOCKED, TORN, USAGE, fail, load_settings
 from kvql_server.system.settings import MONGODB
-from kvql_server.tools.findings import Effect
+from kvql_server.tools.verify.findings import Effect
 
 if TYPE_CHECKING:
     from kvql_server.engines.disk.files import Reader
-    from kvql_server.tools.backup import Backup
     from kvql_server.tools.continuous.restoring import Restoration
-    from kvql_server.tools.examine import Examination
     from kvql_server.tools.places import Place
-    from kvql_server.tools.repair import Plan
+    from kvql_server.tools.store_copy.backup import Backup
+    from kvql_server.tools.store_repair.repair_plan import Plan
+    from kvql_server.tools.verify.check_store import Examination
 
 _DAMAGE_LINES: Final = 20
 """The maximum number of damaged places that ``kvql-server verify`` prints for one file. A failing disk causes
@@ -80,8 +80,8 @@ def _refuse_backup_url(target: str) -> None:
 @contextlib.contextmanager
 def _exit_codes(target: str) -> Iterator[None]:
     from kvql_server.tools.continuous.errors import Away
-    from kvql_server.tools.examine import NoStore
-    from kvql_server.tools.targets import NoBackup
+    from kvql_server.tools.store_copy.destinations import NoBackup
+    from kvql_server.tools.verify.check_store import NoStore
 
     try:
         yield
@@ -125,7 +125,7 @@ def verify(target: str, repair: bool, discard_damaged: bool, hashed: bool, yes: 
     there.
     """
     from kvql_server.engines.disk.program_lock import ProgramLock
-    from kvql_server.tools.examine import examine
+    from kvql_server.tools.verify.check_store import examine
 
     if discard_damaged and not repair:
         fail("--discard-damaged requires --repair", USAGE)
@@ -267,12 +267,12 @@ def _print_hash(reader: Reader, done: Examination) -> None:
 
 
 def _repair(place: Place, done: Examination, *, yes: bool, discards: bool) -> Examination:
-    from kvql_server.tools import repair
-    from kvql_server.tools.examine import examine
+    from kvql_server.tools.store_repair import repair_plan
+    from kvql_server.tools.verify.check_store import examine
 
     try:
-        plan = repair.plan(place.reader, done, discards=discards)
-    except repair.Unrepairable as e:
+        plan = repair_plan.plan(place.reader, done, discards=discards)
+    except repair_plan.Unrepairable as e:
         fail(str(e), DAMAGED)
     if plan.is_empty:
         click.echo("there is nothing to repair")
@@ -289,7 +289,7 @@ def _repair(place: Place, done: Examination, *, yes: bool, discards: bool) -> Ex
         click.echo("nothing was changed")
         return done
     try:
-        copies = repair.carry_out(place.files, plan)
+        copies = repair_plan.carry_out(place.files, plan)
     except OSError as e:
         fail(
             f"the repair failed ({e.strerror or e}); the original files are kept with the suffix .before-repair", FAILED
@@ -403,10 +403,10 @@ def backup(target: str, to: str, as_of: str | None, partial: bool, **flags: Any)
 
 
 def _moment(as_of: str) -> tuple[int | None, int | None]:
-    from kvql_server.tools import earlier_store
+    from kvql_server.tools.store_copy import point_in_time
 
     try:
-        return earlier_store.point_of(as_of)
+        return point_in_time.point_of(as_of)
     except ValueError as e:
         fail(f"--as-of: {e}", USAGE)
 
@@ -414,7 +414,7 @@ def _moment(as_of: str) -> tuple[int | None, int | None]:
 def _copy_earlier(target: str, to: str, as_of: str, *, is_partial: bool) -> None:
     import asyncio
 
-    from kvql_server.tools import earlier_store
+    from kvql_server.tools.store_copy import point_in_time
 
     point = _moment(as_of)
     if "://" in to:
@@ -424,7 +424,7 @@ def _copy_earlier(target: str, to: str, as_of: str, *, is_partial: bool) -> None
         )
     _exit_at_sigterm()
     with _exit_codes(target), _progress() as show:
-        done, empty = asyncio.run(earlier_store.copy(target, to, point, show, is_partial=is_partial))
+        done, empty = asyncio.run(point_in_time.copy(target, to, point, show, is_partial=is_partial))
     _report_written("backup", to, done)
     if empty:
         click.echo(f"these namespaces were left empty because their history is too short: {', '.join(empty)}", err=True)
@@ -450,8 +450,9 @@ def copy(target: str, to: str) -> None:
 
 def _copy(target: str, to: str, noun: str) -> bool:
     """Copy a store, calling the result ``noun`` in the output. Return whether a server uses it."""
-    from kvql_server.tools import losses, places
-    from kvql_server.tools.backup import copy_store
+    from kvql_server.tools import places
+    from kvql_server.tools.store_copy import conversion_losses
+    from kvql_server.tools.store_copy.backup import copy_store
 
     _refuse_backup_url(to)
     if re.match(r"\w+://", to) and not (places.is_url(to) or to.startswith(MONGODB)):
@@ -470,7 +471,7 @@ def _copy(target: str, to: str, noun: str) -> bool:
     with _reported(target) as place, _progress() as show:
         in_use = place.in_use
         if places.is_url(to) and not places.is_url(target):
-            _warn([*losses.period_of_folder(place.reader, place.folder), losses.LARGE_HISTORY])
+            _warn([*conversion_losses.period_of_folder(place.reader, place.folder), conversion_losses.LARGE_HISTORY])
         done = copy_store(place.reader, place.folder, places.target_at(to), show)
     _report_written(noun, name, done)
     if done.left_out:

@@ -28,8 +28,9 @@ from kvql_server.request.distributed_locks.records import PREFIX as LOCKS
 from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import MONGODB
-from kvql_server.tools import losses, new_folder, places
-from kvql_server.tools.backup import copy_store
+from kvql_server.tools import places
+from kvql_server.tools.store_copy import conversion_losses, folder_writer
+from kvql_server.tools.store_copy.backup import copy_store
 from kvql_server.transaction import Transaction
 
 Show = Callable[[str], None]
@@ -90,13 +91,13 @@ async def copy(source: str, to: str, show: Show, warn: Callable[[Sequence[str]],
         engine: ManagedEngine
         if source.startswith(MONGODB):
             engine = await opening.in_mongodb(source, SystemClock(), creates=False)
-            warn([losses.ALL_HISTORY])
+            warn([conversion_losses.ALL_HISTORY])
         else:
             with places.opened(source) as place:
                 in_use = place.in_use
-                warn([losses.ALL_HISTORY])
+                warn([conversion_losses.ALL_HISTORY])
                 if not places.is_url(source):
-                    warn(losses.period_of_folder(place.reader, place.folder))
+                    warn(conversion_losses.period_of_folder(place.reader, place.folder))
                 copy_store(place.reader, place.folder, places.target_at(folder), show)
             engine = opening.in_folder(folder, SystemClock(), is_brief=True)
         stack.push_async_callback(engine.close)
@@ -106,7 +107,7 @@ async def copy(source: str, to: str, show: Show, warn: Callable[[Sequence[str]],
             store = await initial_load.fill(database, transaction.revision, transaction.time, pages.read, warn)
         else:
             read = ((storage, page) async for storage, _, page in pages.read())
-            await new_folder.write(folder, transaction.revision, transaction.time, pages.storages, read)
+            await folder_writer.write(folder, transaction.revision, transaction.time, pages.storages, read)
             store = copy_store(OsReader(), folder, target, show).store
         return f"revision {transaction.revision}, {pages.count:,} pairs, store ID {store}", in_use
 

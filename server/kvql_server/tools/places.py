@@ -14,8 +14,8 @@ from kvql_server.engines.disk.os_files import GATEWAYS, OsFiles, OsReader, lock_
 from kvql_server.engines.disk.program_lock import ProgramLock
 from kvql_server.engines.store_lock import Lock
 from kvql_server.system import gateway_reports
-from kvql_server.tools.examine import NoStore
-from kvql_server.tools.targets import EtcdTarget, FolderTarget, Target
+from kvql_server.tools.store_copy.destinations import EtcdTarget, FolderTarget, Target
+from kvql_server.tools.verify.check_store import NoStore
 
 if TYPE_CHECKING:
     from kvql_server.engines import etcd

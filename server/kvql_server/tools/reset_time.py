@@ -37,8 +37,8 @@ from kvql_server.engines.journal_records import steps_in
 from kvql_server.engines.store_lock import Lock
 from kvql_server.system.clock import ManualClock, SystemClock
 from kvql_server.tools import stranded_jobs
-from kvql_server.tools.repair import copy_all
 from kvql_server.tools.status import read_manifest
+from kvql_server.tools.store_repair.repair_plan import copy_all
 
 
 class Found(NamedTuple):

@@ -17,7 +17,7 @@ from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.engines.hashtable.persistence.room import ERASURE_WAITS
 from kvql_server.system import backup_reports
 from kvql_server.tools import disk_usage
-from kvql_server.tools.examine import NoStore
+from kvql_server.tools.verify.check_store import NoStore
 
 AGAIN: Final = 20
 AGAIN_S: Final = 0.02

@@ -17,8 +17,8 @@ from kvql_server.engines.hashtable.commit_times import read_lead
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.python_gc_tuning import without_collector
 from kvql_server.system.clock import Clock
-from kvql_server.tools.check_rows import BrokenRow, RowsCheck
 from kvql_server.tools.content_hash import content_hash
+from kvql_server.tools.verify.check_rows import BrokenRow, RowsCheck
 
 
 class Contents(NamedTuple):
@@ -75,7 +75,7 @@ class Loaded:
         return self._store.current(SYSTEM_NAMESPACE, key) is not None
 
     def doubtful_views(self) -> Iterator[str]:
-        from kvql_server.tools import check_views
+        from kvql_server.tools.verify import check_views
 
         return check_views.findings(self._pairs(SYSTEM_NAMESPACE))
 

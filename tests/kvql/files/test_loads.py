@@ -16,7 +16,7 @@ from kvql_server.engines.disk import os_files
 from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
 from kvql_server.system.temporary import TemporaryFile
-from kvql_server.tools.examine import examine
+from kvql_server.tools.verify.check_store import examine
 from kvql_server.transaction import bulk_writes, write_set
 
 import kvql

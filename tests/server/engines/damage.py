@@ -23,7 +23,7 @@ from kvql_server.engines import base
 from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.log import SyncMode
 from kvql_server.system.clock import ManualClock
-from kvql_server.tools.examine import examine
+from kvql_server.tools.verify.check_store import examine
 
 from tests.folders import Opener
 from tests.hash_tables import abandon, step

@@ -24,12 +24,12 @@ from kvql_server.engines.hashtable import checkpoint_file as checkpoint
 from kvql_server.engines.hashtable.lsm.file import Header, Layer
 from kvql_server.engines.hashtable.lsm.writer import Writer
 from kvql_server.system.clock import ManualClock
-from kvql_server.tools.examine import NoStore, examine
-from kvql_server.tools.findings import Effect
-from kvql_server.tools.repair import Unrepairable, carry_out, plan
 from kvql_server.tools.status import figures
+from kvql_server.tools.store_copy.destinations import NoBackup
+from kvql_server.tools.store_repair.repair_plan import Unrepairable, carry_out, plan
 from kvql_server.tools.stored_pairs import contents
-from kvql_server.tools.targets import NoBackup
+from kvql_server.tools.verify.check_store import NoStore, examine
+from kvql_server.tools.verify.findings import Effect
 
 from tests.folders import Opener
 from tests.hash_tables import abandon, back_up, commit

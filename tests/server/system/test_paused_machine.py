@@ -19,7 +19,7 @@ import kvql
 from kvql.cache.invalidation import StaleKeys, seen_revision
 from tests.machine import DAY_S, SECOND, Machine
 from tests.server.tools.continuous.rig import Backup, run
-from tests.server.tools.test_discard import damage_first_block, discarded
+from tests.server.tools.store_repair.test_discard_damaged import damage_first_block, discarded
 from tests.servers import PASSWORD, Server, wait_until
 
 pytestmark = pytest.mark.skipif(not uptime.boot(), reason="this system cannot detect a reboot")

@@ -23,8 +23,8 @@ from kvql_server.main import main
 from kvql_server.system import exits
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.gateway_reports import Gateways
-from kvql_server.tools import backup as backup_module
-from kvql_server.tools import examine
+from kvql_server.tools.store_copy import backup as backup_module
+from kvql_server.tools.verify import check_store
 
 from kvql.v1 import kvql_pb2 as pb
 from tests.folders import Opener, as_program, as_server, save, with_checkpoints
@@ -43,7 +43,7 @@ def etcd(monkeypatch: pytest.MonkeyPatch) -> FakeEtcd:
     fake = FakeEtcd()
     for module in (files_module, members):
         monkeypatch.setattr(module, "EtcdMember", lambda place, address: fake.member())
-    monkeypatch.setattr("kvql_server.tools.source.SETTLE_S", 0.0)
+    monkeypatch.setattr("kvql_server.tools.store_copy.live_source.SETTLE_S", 0.0)
     return fake
 
 
@@ -167,7 +167,7 @@ def test_data_that_etcd_has_removed_is_no_damage(
 
 def test_a_commit_under_way_is_no_damage(etcd: FakeEtcd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A large commit needs several writes to etcd."""
-    engine, examined = opened(etcd), examine.examine
+    engine, examined = opened(etcd), check_store.examine
     commit(engine, Put("a", "k", 1))
     commit(engine, Put("a", "large", "x" * 1_500_000))
     extents = sorted((kv.mod_revision, key) for key, kv in etcd.keys.items() if b"/extents/" in key)
@@ -176,7 +176,7 @@ def test_a_commit_under_way_is_no_damage(etcd: FakeEtcd, tmp_path: Path, monkeyp
     assert done.exit_code == 0 and "no problems found (checked up to revision 1" in done.output, done.output
     assert run("backup", URL, tmp_path / "copy").exit_code == 0
     with monkeypatch.context() as patch:  # the server ends while the files are being read
-        patch.setattr(examine, "examine", lambda *files: (forget_leader(etcd), examined(*files))[1])
+        patch.setattr(check_store, "examine", lambda *files: (forget_leader(etcd), examined(*files))[1])
         assert run("verify", URL).exit_code == 0
     abandon(engine)
     done = run("verify", URL)

@@ -18,7 +18,7 @@ from kvql_server.main import main
 from kvql_server.system import exits
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools import reset_time
-from kvql_server.tools.examine import examine
+from kvql_server.tools.verify.check_store import examine
 
 import kvql
 from kvql.errors import Error

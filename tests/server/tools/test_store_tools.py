@@ -326,7 +326,7 @@ def test_an_interrupted_backup_leaves_no_files(store: Path, tmp_path: Path) -> N
     log = log_of(store)
     os.truncate(log, log.stat().st_size - 3)  # the backup waits for the rest of the record, here for ever
     code = (
-        "import sys; from kvql_server.main import main; from kvql_server.tools import source;"
+        "import sys; from kvql_server.main import main; from kvql_server.tools.store_copy import live_source as source;"
         "source.SETTLE_S = 1e6; sys.exit(main(sys.argv[1:]))"
     )
     child = subprocess.Popen([sys.executable, "-c", code, "backup", str(store), str(tmp_path / "copy")])

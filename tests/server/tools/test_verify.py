@@ -16,8 +16,8 @@ from kvql_server.engines.disk import record
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable import HashTableEngine, checkpoint_file
 from kvql_server.system.clock import ManualClock
-from kvql_server.tools.examine import Examination, NoStore, examine
-from kvql_server.tools.findings import Effect
+from kvql_server.tools.verify.check_store import Examination, NoStore, examine
+from kvql_server.tools.verify.findings import Effect
 
 from tests.folders import Opener, add_layer, with_checkpoints
 from tests.hash_tables import RECORDS, abandon, commit, ends, log_of, saved_file, state_of, step
@@ -294,7 +294,7 @@ def test_invalid_blocks_with_valid_checksums(tmp_path: Path) -> None:
     path = tmp_path / checkpoint_file.checkpoint_name(5)
     from kvql_server.engines.disk.os_files import OsFiles
     from kvql_server.engines.entries import Entry, Meta
-    from kvql_server.tools.check_checkpoint import CheckpointCheck
+    from kvql_server.tools.verify.check_checkpoint import CheckpointCheck
 
     def check(*blocks: tuple[str, list[tuple[str, Any, int]]]) -> str:
         file = OsFiles().create(str(path))

@@ -12,7 +12,7 @@ from kvql_server.engines.json_field_columns import changed_members
 from kvql_server.request.context import Call
 from kvql_server.statements.write.updates.assignments import Assignments
 from kvql_server.system import temporary
-from kvql_server.tools.examine import examine
+from kvql_server.tools.verify.check_store import examine
 from kvql_server.transaction import write_set
 
 import kvql

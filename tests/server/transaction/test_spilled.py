@@ -12,7 +12,7 @@ from kvql_server.engines.base import Put
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.request.running_request import Work
 from kvql_server.system.temporary import Quota, TemporaryFile
-from kvql_server.tools.examine import examine
+from kvql_server.tools.verify.check_store import examine
 from kvql_server.transaction.spilled import spill
 from kvql_server.transaction.write_set import WriteSet
 

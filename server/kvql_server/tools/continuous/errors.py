@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvql_server.tools.targets import NoBackup
+from kvql_server.tools.store_copy.destinations import NoBackup
 
 TAKE_OVER: Final = "choose another URL, or stop the other store and run kvql-server backup once with --take-over"
 

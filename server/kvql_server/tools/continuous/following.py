@@ -22,7 +22,7 @@ from kvql_server.tools.continuous.marks import Marks
 from kvql_server.tools.continuous.points import Point, Points
 from kvql_server.tools.continuous.sending import Sender
 from kvql_server.tools.status import read_manifest
-from kvql_server.tools.targets import NoBackup
+from kvql_server.tools.store_copy.destinations import NoBackup
 
 EVERY_S = 1.0
 """The default interval, and the pause after a failure."""

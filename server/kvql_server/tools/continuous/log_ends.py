@@ -11,8 +11,8 @@ from kvql_server.engines.disk import record
 from kvql_server.engines.disk.files import File
 from kvql_server.engines.disk.manifest import Segment
 from kvql_server.engines.disk.record import RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, Record
-from kvql_server.tools.source import Source, good_end
-from kvql_server.tools.targets import NoBackup, damaged_file
+from kvql_server.tools.store_copy.destinations import NoBackup, damaged_file
+from kvql_server.tools.store_copy.live_source import Source, good_end
 
 _WINDOW_BYTES: Final = 256 << 10
 

@@ -25,9 +25,9 @@ from kvql_server.tools.continuous.marks import Restored
 from kvql_server.tools.continuous.points import Piece, Point, Points, Whole, point_name
 from kvql_server.tools.continuous.retention import leased
 from kvql_server.tools.continuous.rewinding import check_time, rewind
-from kvql_server.tools.copying import copy_checkpoint
-from kvql_server.tools.examine import Examination, examine
-from kvql_server.tools.targets import NoBackup
+from kvql_server.tools.store_copy.destinations import NoBackup
+from kvql_server.tools.store_copy.file_copy import copy_checkpoint
+from kvql_server.tools.verify.check_store import Examination, examine
 
 _CHOOSE_AGAIN: Final = 10
 _SHOW_S: Final = 0.1

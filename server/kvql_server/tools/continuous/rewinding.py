@@ -29,8 +29,8 @@ from kvql_server.system.clock import ManualClock, SystemClock
 from kvql_server.system.os_calls import native
 from kvql_server.tools.continuous.choosing import Choice
 from kvql_server.tools.continuous.points import Point
+from kvql_server.tools.store_copy.destinations import NoBackup
 from kvql_server.tools.stored_pairs import Loaded
-from kvql_server.tools.targets import NoBackup
 
 
 def rewind(folder: str, choice: Choice, oldest: Point, show: Callable[[str], None], *, is_partial: bool) -> list[str]:
@@ -56,14 +56,14 @@ def check_time(folder: str, time: int, point: Point) -> None:
         # either the present or the time of the backup can show that the last commits were dated ahead
         for clock in (SystemClock(), ManualClock(point.until)):
             if time in (period := loaded.period_ahead(clock)):
-                from kvql_server.tools.earlier_store import wrong_clock  # imported late, as in ``_compute``
+                from kvql_server.tools.store_copy.point_in_time import wrong_clock  # imported late, as in ``_compute``
 
                 raise wrong_clock(time, period)
 
 
 def _with_alternatives(error: NoBackup, choice: Choice, oldest: Point) -> NoBackup:
     """Tell the user which restore points they can use instead."""
-    from kvql_server.tools.earlier_store import TooEarly, moment_text  # imported late, as in ``_compute``
+    from kvql_server.tools.store_copy.point_in_time import TooEarly, moment_text  # imported late, as in ``_compute``
 
     nearest = " or ".join(moment_text(one.revision, one.time) for one in (choice.before, choice.point) if one)
     if isinstance(error, TooEarly) and choice.point.number == oldest.number:
@@ -141,11 +141,11 @@ def _beginning(read: Record, revision: int) -> bytes:
 def _compute(
     folder: str, found: Manifest, choice: Choice, show: Callable[[str], None], *, is_partial: bool
 ) -> list[str]:
-    from kvql_server.tools import earlier_store  # it loads the engine, which other restores do not need
+    from kvql_server.tools.store_copy import point_in_time  # it loads the engine, which other restores do not need
 
     later = f"{folder}-later"
     native.rename(folder, later)
-    revision, empty = asyncio.run(earlier_store.write(later, folder, choice.moment, show, is_partial=is_partial))
+    revision, empty = asyncio.run(point_in_time.write(later, folder, choice.moment, show, is_partial=is_partial))
     new = manifest.read(OsReader(), folder)
     old = {history.namespace: history for history in found.history or ()}
     histories = [

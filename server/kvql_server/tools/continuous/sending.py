@@ -22,7 +22,6 @@ from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.disk.record import SEGMENT_HEADER_BYTES
 from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.lsm.file import HEADER_BYTES, PIECE, Layer
-from kvql_server.tools.check_history import without_files
 from kvql_server.tools.continuous import lines, log_ends, marks, signs
 from kvql_server.tools.continuous.admission import admit
 from kvql_server.tools.continuous.errors import TAKE_OVER, Away, Broken, NoPlace, Refused
@@ -39,8 +38,9 @@ from kvql_server.tools.continuous.points import (
     point_name,
 )
 from kvql_server.tools.continuous.retention import KEEP_S
-from kvql_server.tools.source import LostHistory, Source, open_all, read_history
-from kvql_server.tools.targets import NoBackup, damaged_file
+from kvql_server.tools.store_copy.destinations import NoBackup, damaged_file
+from kvql_server.tools.store_copy.live_source import LostHistory, Source, open_all, read_history
+from kvql_server.tools.verify.check_history import without_files
 
 PIECE_BYTES = 4 << 20
 APPENDED_MAX = 32

@@ -16,8 +16,8 @@ from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.os_files import OsFile, OsFiles, OsReader
 from kvql_server.engines.hashtable.history_archive import draft, keeper
 from kvql_server.system.clock import ManualClock
-from kvql_server.tools.examine import examine
-from kvql_server.tools.repair import carry_out, plan
+from kvql_server.tools.store_repair.repair_plan import carry_out, plan
+from kvql_server.tools.verify.check_store import examine
 
 import kvql
 from tests.folders import Opener, add_layer, as_program

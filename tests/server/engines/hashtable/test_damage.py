@@ -21,8 +21,8 @@ from kvql_server.engines.base import Delete, Put, Transaction
 from kvql_server.engines.disk import record
 from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.system.clock import ManualClock
-from kvql_server.tools.examine import examine
-from kvql_server.tools.repair import carry_out, plan
+from kvql_server.tools.store_repair.repair_plan import carry_out, plan
+from kvql_server.tools.verify.check_store import examine
 
 from kvql.values import Json
 from tests.folders import Opener, as_server, with_checkpoints

@@ -12,8 +12,8 @@ from kvql_server.engines.base import Put, Transaction
 from kvql_server.engines.disk import record
 from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.tools.examine import examine
-from kvql_server.tools.findings import Effect
+from kvql_server.tools.verify.check_store import examine
+from kvql_server.tools.verify.findings import Effect
 
 from tests.folders import Opener, as_server
 from tests.hash_tables import abandon, commit, log_of, refused, state_of, step

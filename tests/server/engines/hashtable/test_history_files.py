@@ -16,7 +16,7 @@ from kvql_server.engines.hashtable import HashTableEngine, checkpoint_file
 from kvql_server.engines.hashtable.history_archive import draft
 from kvql_server.engines.hashtable.store import SWEEP_PAIRS
 from kvql_server.system.clock import ManualClock
-from kvql_server.tools.examine import examine
+from kvql_server.tools.verify.check_store import examine
 
 from kvql.values import Json
 from tests.folders import Opener, add_layer, with_checkpoints

@@ -8,7 +8,7 @@ import pytest
 from kvql_server.sql.expressions import index_terms, partial_indexes
 from kvql_server.sql.expressions.library import functions
 from kvql_server.statements.constraints import row_lookup, single_row_checks
-from kvql_server.tools import check_rows
+from kvql_server.tools.verify import check_rows
 
 import kvql
 from tests.server.tools.test_store_tools import run

@@ -11,7 +11,7 @@ import pytest
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable.lsm import stack, writer
 from kvql_server.statements.write.updates import assignments
-from kvql_server.tools.examine import examine
+from kvql_server.tools.verify.check_store import examine
 
 import kvql
 from kvql.values import Json

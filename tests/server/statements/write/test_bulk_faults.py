@@ -11,7 +11,7 @@ import pytest
 from kvql_server.engines.disk.os_files import OsFile, OsFiles, OsReader, StoreFiles
 from kvql_server.frontends.local.time_slicing import LocalWork
 from kvql_server.system.temporary import TemporaryFile
-from kvql_server.tools.examine import examine
+from kvql_server.tools.verify.check_store import examine
 
 import kvql
 from tests import bulk_changes

@@ -9,7 +9,7 @@ from kvql_server.engines.base import Put, PutRun, Transaction
 from kvql_server.engines.disk import record
 from kvql_server.engines.hashtable.persistence.layers import LayerSaver
 from kvql_server.tools.continuous import rewinding
-from kvql_server.tools.targets import NoBackup
+from kvql_server.tools.store_copy.destinations import NoBackup
 
 from tests.server.tools.continuous.rig import connect, rows, run
 from tests.stores.make import HERE

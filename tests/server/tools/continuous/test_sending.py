@@ -10,7 +10,7 @@ from kvql_server.engines import base
 from kvql_server.system import backup_reports
 from kvql_server.tools.continuous import objects, sending
 from kvql_server.tools.continuous.errors import Away, Broken, Refused
-from kvql_server.tools.targets import NoBackup
+from kvql_server.tools.store_copy.destinations import NoBackup
 
 from tests.server.tools.continuous.rig import KEY, Backup, connect, filled, flip, rows, run
 
@@ -199,7 +199,7 @@ def test_damaged_history_is_left_out_and_named(con, data, backup, tmp_path, dama
 
 @pytest.mark.parametrize("pattern", ["layer-*", "log-*"])
 def test_damaged_rows_make_no_point(con, data, backup, pattern, monkeypatch):
-    monkeypatch.setattr("kvql_server.tools.source.SETTLE_S", 0)
+    monkeypatch.setattr("kvql_server.tools.store_copy.live_source.SETTLE_S", 0)
     for n in range(3):
         con.execute("DELETE FROM t WHERE id = ?", [n + 1])
     flip(max(data.glob(pattern), key=lambda one: one.stat().st_size), 100)

@@ -28,12 +28,12 @@ from kvql_server.engines.hashtable.memory import in_memory
 from kvql_server.engines.hashtable.watch_replay import Replay
 from kvql_server.system.budget import BUDGET_VARIABLE
 from kvql_server.system.clock import ManualClock
-from kvql_server.tools import backup
 from kvql_server.tools.commands import verify
-from kvql_server.tools.examine import examine
-from kvql_server.tools.findings import Effect
+from kvql_server.tools.store_copy import backup
+from kvql_server.tools.store_copy.destinations import FolderTarget
 from kvql_server.tools.stored_pairs import contents
-from kvql_server.tools.targets import FolderTarget
+from kvql_server.tools.verify.check_store import examine
+from kvql_server.tools.verify.findings import Effect
 
 import kvql
 from tests.folders import Opener, add_layer, as_program, as_server, merge, save, with_checkpoints

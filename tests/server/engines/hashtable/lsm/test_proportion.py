@@ -17,7 +17,7 @@ from kvql_server.engines.hashtable.lsm.file import GONE
 from kvql_server.engines.hashtable.lsm.stack import merged, sources_of
 from kvql_server.frontends.local import removed_file_cleanup
 from kvql_server.system.clock import ManualClock
-from kvql_server.tools.examine import examine
+from kvql_server.tools.verify.check_store import examine
 
 import kvql
 from tests.folders import add_layer, as_program, merge, save

@@ -21,7 +21,7 @@ from kvql_server.engines.hashtable.memory import in_memory
 from kvql_server.engines.hashtable.persistence import merges
 from kvql_server.engines.index_entries import Definition, Search, entries_of
 from kvql_server.system.clock import ManualClock
-from kvql_server.tools.examine import examine
+from kvql_server.tools.verify.check_store import examine
 
 from tests.folders import save
 from tests.hash_tables import commit

@@ -19,7 +19,7 @@ from kvql_server.engines.interests import Interest
 from kvql_server.engines.write_columns import WriteColumns
 from kvql_server.system.clock import ManualClock
 from kvql_server.system.temporary import Quota, TemporaryFile
-from kvql_server.tools.examine import examine
+from kvql_server.tools.verify.check_store import examine
 
 from tests.folders import add_layer, as_server
 from tests.hash_tables import commit

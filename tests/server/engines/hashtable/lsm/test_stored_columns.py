@@ -9,7 +9,7 @@ from kvql_server.engines.hashtable.lsm import columns, writer
 from kvql_server.engines.hashtable.lsm.file import Layer
 from kvql_server.engines.hashtable.snapshots import Snapshot
 from kvql_server.frontends import local
-from kvql_server.tools.examine import examine
+from kvql_server.tools.verify.check_store import examine
 
 import kvql
 from tests.soak.columns import column_offsets

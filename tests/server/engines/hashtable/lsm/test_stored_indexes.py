@@ -20,7 +20,7 @@ from kvql_server.sql.expressions import index_terms
 from kvql_server.system.budget import BUDGET_VARIABLE
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools.commands import verify
-from kvql_server.tools.examine import examine
+from kvql_server.tools.verify.check_store import examine
 
 import kvql
 from tests.folders import add_layer

@@ -1,7 +1,7 @@
 """Check the whole log of a store: its checksums, the order of its records, and the revisions and times in them.
 
 A server that starts stops reading the log at the first damage. This check continues with the next valid record. So it
-finds all damaged places, and the module ``repair`` can tell the user which commits would be lost.
+finds all damaged places, and the module ``store_repair.repair_plan`` can tell the user which commits would be lost.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from kvql_server.engines.disk.files import File, Reader
 from kvql_server.engines.disk.manifest import Manifest, Segment
 from kvql_server.engines.disk.record import SEGMENT_HEADER_BYTES, Record
 from kvql_server.engines.hashtable.recovery import islands, not_a_crash
-from kvql_server.tools.findings import Effect, FileLine, Finding, refusal, revisions
-from kvql_server.tools.sequence import Sequence
+from kvql_server.tools.verify.findings import Effect, FileLine, Finding, refusal, revisions
+from kvql_server.tools.verify.log_continuity import Sequence
 
 
 @dataclass(slots=True)

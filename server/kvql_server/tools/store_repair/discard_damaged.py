@@ -1,5 +1,5 @@
 """Discard the damaged blocks of a store, for ``kvql-server verify --repair --discard-damaged``. A layer that can't be
-opened is read through a stand-in, in which the damage looks like damaged blocks too (``stand_ins``).
+opened is read through a stand-in, in which the damage looks like damaged blocks too (``placeholder_layers``).
 
 1. Log an empty commit, so that the repaired state has a revision of its own. Watchers and replicas then notice the
    change, and a continuous backup still has the complete state under the revision before it.
@@ -48,9 +48,14 @@ from kvql_server.sql.history.retention import index_definitions
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.logs import logger
 from kvql_server.system.temporary import Quota, TemporaryFile
-from kvql_server.tools import check_layers, salvage_history, stored_catalog
-from kvql_server.tools.repair_collections import CollectionRepair
-from kvql_server.tools.salvage import Salvage
+from kvql_server.tools import stored_catalog
+from kvql_server.tools.store_repair import salvage_history
+from kvql_server.tools.store_repair.repair_collections import CollectionRepair
+from kvql_server.tools.store_repair.salvage import Salvage
+from kvql_server.tools.verify import check_layers
+
+_LOGGER_NAME: Final = "kvql_server.tools.discard"
+"""The module's former name, which logging configurations may refer to."""
 
 _COMMENT: Final = "discarded damaged blocks"
 
@@ -91,7 +96,7 @@ def log_empty_commit(files: Files, path: str) -> Folder:
     folder = Folder(files, path, manifest.opened_again(state.manifest), Lock())
     segment = folder.new_segment(reserves=False)
     if state.manifest.format < folder.manifest.format:
-        logger(__name__).warning(CONVERTED, path, state.manifest.format, folder.manifest.format)
+        logger(_LOGGER_NAME).warning(CONVERTED, path, state.manifest.format, folder.manifest.format)
     payload = record.encode_transactions([Transaction((), ())])[0]
     epoch = folder.manifest.epoch
     data, _ = record.frame(record.COMMIT, epoch, state.crc, state.revision + 1, state.revision, time, payload)

@@ -29,9 +29,9 @@ from kvql_server.engines.hashtable.history_archive import MAGIC
 from kvql_server.engines.hashtable.history_archive.volume import Volume
 from kvql_server.engines.hashtable.lsm.file import Damaged
 from kvql_server.engines.hashtable.recovery import not_a_crash
-from kvql_server.tools.sequence import Sequence
 from kvql_server.tools.status import read_manifest
-from kvql_server.tools.targets import NoBackup, damaged_file
+from kvql_server.tools.store_copy.destinations import NoBackup, damaged_file
+from kvql_server.tools.verify.log_continuity import Sequence
 
 OPEN_AGAIN: Final = 100
 OPEN_AGAIN_S: Final = 0.02

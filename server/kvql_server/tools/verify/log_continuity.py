@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from kvql_server.engines.base import Put
 from kvql_server.engines.disk import record
 from kvql_server.engines.disk.record import Record
-from kvql_server.tools.values import why_no_values
+from kvql_server.tools.verify.check_values import why_no_values
 
 
 class Wrong(NamedTuple):

@@ -37,9 +37,9 @@ from kvql_server.engines.hashtable.lsm.level_map_edits import Draft
 from kvql_server.engines.hashtable.lsm.levels import Slice, slices_of
 from kvql_server.engines.hashtable.lsm.output import Output
 from kvql_server.engines.hashtable.lsm.stack import PAGE_MAX, Stack, stored_pages, why_not_named
-from kvql_server.tools.findings import Effect, FileLine, Finding, refusal
-from kvql_server.tools.salvage import PartId, Salvage
-from kvql_server.tools.values import why_no_entries, why_unordered
+from kvql_server.tools.store_repair.salvage import PartId, Salvage
+from kvql_server.tools.verify.check_values import why_no_entries, why_unordered
+from kvql_server.tools.verify.findings import Effect, FileLine, Finding, refusal
 
 
 class LayersCheck:

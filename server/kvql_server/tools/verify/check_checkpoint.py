@@ -15,8 +15,8 @@ from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, decode_states, numbers_of
 from kvql_server.engines.hashtable.checkpoint_file import Block, Columns, Header
 from kvql_server.engines.hashtable.store import Store
-from kvql_server.tools.findings import Effect, FileLine, Finding, refusal
-from kvql_server.tools.values import why_no_entries, why_unordered
+from kvql_server.tools.verify.check_values import why_no_entries, why_unordered
+from kvql_server.tools.verify.findings import Effect, FileLine, Finding, refusal
 
 _MARKS: Final = frozenset((int(Type.NULL), int(Type.DECIMAL), int(Type.JSON)))
 

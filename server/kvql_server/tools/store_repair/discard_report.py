@@ -14,8 +14,8 @@ from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.lsm.file import INDEX, Layer
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools import stored_catalog
-from kvql_server.tools.discard import Discard
-from kvql_server.tools.salvage import Gap, Salvage
+from kvql_server.tools.store_repair.discard_damaged import Discard
+from kvql_server.tools.store_repair.salvage import Gap, Salvage
 
 
 def describe(files: Reader, folder: str, found: Manifest, discard: Discard) -> Iterator[str]:

@@ -24,9 +24,9 @@ from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.lsm.file import Layer
 from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.engines.hashtable.recovery import OURS
-from kvql_server.tools.check_history import HistoryCheck, without_files
-from kvql_server.tools.examine import Examination, examine
-from kvql_server.tools.findings import Effect
+from kvql_server.tools.verify.check_history import HistoryCheck, without_files
+from kvql_server.tools.verify.check_store import Examination, examine
+from kvql_server.tools.verify.findings import Effect
 
 
 class _Found(NamedTuple):

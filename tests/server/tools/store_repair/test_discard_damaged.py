@@ -22,10 +22,12 @@ from kvql_server.engines.hashtable.lsm.file import Damaged
 from kvql_server.engines.hashtable.lsm.levels import slices_of
 from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.engines.hashtable.store import Store
-from kvql_server.tools import commands, copying, discard, repair
-from kvql_server.tools.examine import examine
-from kvql_server.tools.findings import Effect
+from kvql_server.tools import commands
+from kvql_server.tools.store_copy import file_copy
+from kvql_server.tools.store_repair import discard_damaged, repair_plan
 from kvql_server.tools.stored_pairs import contents
+from kvql_server.tools.verify.check_store import examine
+from kvql_server.tools.verify.findings import Effect
 
 import kvql
 from tests.folders import add_layer, as_server, save
@@ -170,7 +172,7 @@ def test_a_power_loss_leaves_the_store_damaged_or_repaired():
     file.sync()
 
     def finish(disk):
-        repair.carry_out(disk, repair.plan(disk, examine(disk, "/store"), discards=True))
+        repair_plan.carry_out(disk, repair_plan.plan(disk, examine(disk, "/store"), discards=True))
         done = examine(disk, "/store")
         assert done.effect is None
         assert [history.floor for history in done.manifest.history] == [done.revision]
@@ -179,17 +181,17 @@ def test_a_power_loss_leaves_the_store_damaged_or_repaired():
     expected = finish(copy.deepcopy(whole))
     for calls in itertools.count(1):
         disk = copy.deepcopy(whole)
-        plan = repair.plan(disk, examine(disk, "/store"), discards=True)
+        plan = repair_plan.plan(disk, examine(disk, "/store"), discards=True)
         disk.die_at(disk.calls + calls)
         with suppress(PowerLoss):
-            repair.carry_out(disk, plan)
+            repair_plan.carry_out(disk, plan)
             break
         disk = disk.crashed(random.Random(calls))
         done = examine(disk, "/store")
         assert done.effect in (None, Effect.READ)
         if done.effect is not None:  # a plain repair must not adopt the unfinished files
-            with pytest.raises(repair.Unrepairable):
-                repair.plan(disk, done)
+            with pytest.raises(repair_plan.Unrepairable):
+                repair_plan.plan(disk, done)
         assert finish(disk) == expected
     assert calls > 30
 
@@ -264,7 +266,7 @@ def test_a_refusal_changes_nothing(shop, storage, flags, message):
 def test_a_full_disk_leaves_no_unfinished_layers(shop, monkeypatch):
     damage_first_block(shop, "people")
     with monkeypatch.context() as patch:
-        patch.setattr(discard, "_build_index", Mock(side_effect=OSError(errno.ENOSPC, "No space left")))
+        patch.setattr(discard_damaged, "_build_index", Mock(side_effect=OSError(errno.ENOSPC, "No space left")))
         done = run(commands.verify, shop, "--repair", "--discard-damaged", "--yes")
     assert "the repair failed (No space left)" in done.output
     assert not examine(OsReader(), str(shop)).leftovers
@@ -281,7 +283,7 @@ def test_an_unfinished_copy_is_not_kept_as_an_original(shop, monkeypatch, failur
 
     damage_first_block(shop, "people")
     before = files_of(shop)
-    monkeypatch.setattr(copying, "write_all", write_half)
+    monkeypatch.setattr(file_copy, "write_all", write_half)
     assert run(commands.verify, shop, "--repair", "--discard-damaged", "--yes").exit_code
     assert files_of(shop) == before
 

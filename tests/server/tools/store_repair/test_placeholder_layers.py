@@ -15,9 +15,10 @@ from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.lsm import output
 from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.engines.hashtable.store import Store
-from kvql_server.tools import commands, repair, stored_catalog
-from kvql_server.tools.examine import examine
+from kvql_server.tools import commands, stored_catalog
+from kvql_server.tools.store_repair import repair_plan
 from kvql_server.tools.stored_pairs import contents
+from kvql_server.tools.verify.check_store import examine
 
 import kvql
 from tests.folders import add_layer, as_server, merge, save
@@ -25,7 +26,7 @@ from tests.hash_tables import commit
 from tests.repetitions import enough
 from tests.server.engines.fake_disk import Disk, PowerLoss
 from tests.server.engines.layers import tiny_layers
-from tests.server.tools.test_discard import KEYS, discarded, files_of, run, stack_of, write_rounds
+from tests.server.tools.store_repair.test_discard_damaged import KEYS, discarded, files_of, run, stack_of, write_rounds
 
 pytestmark = pytest.mark.long
 
@@ -215,7 +216,7 @@ def test_a_power_loss_leaves_the_directory_damaged_or_repaired():
     file.sync()
 
     def finish(disk):
-        repair.carry_out(disk, repair.plan(disk, examine(disk, "/store"), discards=True))
+        repair_plan.carry_out(disk, repair_plan.plan(disk, examine(disk, "/store"), discards=True))
         done = examine(disk, "/store")
         assert done.effect is None
         return contents(disk, "/store", done.manifest)
@@ -223,10 +224,10 @@ def test_a_power_loss_leaves_the_directory_damaged_or_repaired():
     expected = finish(copy.deepcopy(whole))
     for calls in itertools.count(1):
         disk = copy.deepcopy(whole)
-        plan = repair.plan(disk, examine(disk, "/store"), discards=True)
+        plan = repair_plan.plan(disk, examine(disk, "/store"), discards=True)
         disk.die_at(disk.calls + calls)
         with suppress(PowerLoss):
-            repair.carry_out(disk, plan)
+            repair_plan.carry_out(disk, plan)
             break
         assert finish(disk.crashed(random.Random(calls))) == expected
     assert calls > 20

@@ -1,4 +1,4 @@
-"""Give layers whose directory is damaged a stand-in, so that ``--discard-damaged`` can open the store.
+"""Create placeholders for layers whose directory is damaged, so that ``--discard-damaged`` can open the store.
 
 A *stand-in* exists only in memory. It has the layer's name and a new directory. Wherever the layer's pairs can't be
 recovered, it has an unreadable block, which ``salvage`` then discards like any other. So older values stay hidden.

@@ -1,4 +1,4 @@
-"""List what a store loses when it is copied to another kind of place."""
+"""List what is lost when a store is copied to another kind of storage."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from kvql.values import display
 from kvql_server.engines.base import HISTORY_BYTES, HISTORY_US
 from kvql_server.engines.disk.files import Reader
 from kvql_server.sql.history.retention import SETTING
-from kvql_server.tools.source import open_all
+from kvql_server.tools.store_copy.live_source import open_all
 from kvql_server.tools.stored_pairs import Loaded
 
 ALL_HISTORY = (

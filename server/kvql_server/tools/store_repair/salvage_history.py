@@ -18,7 +18,7 @@ from kvql_server.engines.hashtable.lsm.stack import look_up
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.journal_records import Step
 from kvql_server.tools import stored_catalog
-from kvql_server.tools.salvage import Salvage
+from kvql_server.tools.store_repair.salvage import Salvage
 
 
 def salvageable(files: Reader, folder: str, found: Manifest, salvages: Mapping[str, Salvage]) -> set[str]:

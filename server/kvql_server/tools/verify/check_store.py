@@ -14,11 +14,11 @@ from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable.checkpoint_file import checkpoint_name
 from kvql_server.engines.hashtable.recovery import OURS, why_unknown
-from kvql_server.tools.check_checkpoint import CheckpointCheck
-from kvql_server.tools.check_history import HistoryCheck
-from kvql_server.tools.check_layers import LayersCheck
-from kvql_server.tools.check_log import LogCheck
-from kvql_server.tools.findings import Effect, FileLine, Finding, refusal
+from kvql_server.tools.verify.check_checkpoint import CheckpointCheck
+from kvql_server.tools.verify.check_history import HistoryCheck
+from kvql_server.tools.verify.check_layers import LayersCheck
+from kvql_server.tools.verify.check_log import LogCheck
+from kvql_server.tools.verify.findings import Effect, FileLine, Finding, refusal
 
 
 class NoStore(Exception):

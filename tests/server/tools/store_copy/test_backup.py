@@ -20,10 +20,10 @@ from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
 from kvql_server.engines.hashtable import HashTableEngine, recovery
 from kvql_server.engines.hashtable.store import Store
-from kvql_server.tools import source as module
-from kvql_server.tools.examine import NoStore, examine
-from kvql_server.tools.findings import Effect
-from kvql_server.tools.targets import NoBackup
+from kvql_server.tools.store_copy import live_source
+from kvql_server.tools.store_copy.destinations import NoBackup
+from kvql_server.tools.verify.check_store import NoStore, examine
+from kvql_server.tools.verify.findings import Effect
 
 import kvql
 from tests.folders import Opener, as_server
@@ -360,7 +360,7 @@ def test_a_failed_backup_leaves_no_files(open_folder: Opener, store: Path, tmp_p
 
 
 def test_a_torn_end_is_left_out(store: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "SETTLE_S", 0.01)
+    monkeypatch.setattr(live_source, "SETTLE_S", 0.01)
     log = log_of(store)
     os.truncate(log, log.stat().st_size - 5)
     done = back_up(store, tmp_path / "copy")
@@ -374,7 +374,7 @@ def test_a_torn_beginning_of_a_segment_is_left_out(
     store: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sync: Any
 ) -> None:
     """After a crash, records may call revisions durable that only earlier segments contain. That is not damage."""
-    monkeypatch.setattr(module, "SETTLE_S", 0.01)
+    monkeypatch.setattr(live_source, "SETTLE_S", 0.01)
     engine = as_server(store, sync=sync)
     step(engine.commit_many([Transaction((), [Put("a", f"n{n}", "x" * 300)]) for n in range(10)]))
     engine._log.flush(sync=False)
@@ -397,8 +397,8 @@ def test_a_torn_beginning_of_a_segment_is_left_out(
 def test_a_damaged_store_is_not_copied(
     open_folder: Opener, store: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(module, "SETTLE_S", 0.01)
-    monkeypatch.setattr(module, "OPEN_AGAIN_S", 0.001)
+    monkeypatch.setattr(live_source, "SETTLE_S", 0.01)
+    monkeypatch.setattr(live_source, "OPEN_AGAIN_S", 0.001)
     files = {path: path.read_bytes() for path in store.iterdir()}
     log, point = log_of(store), saved_file(store)
     start = ends(files[log])[2]
@@ -428,7 +428,7 @@ def test_a_damaged_store_is_not_copied(
 def test_the_log_may_end_with_a_zero(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A valid last record shows that a crash did not damage the one before it, even if its checksum ends with a
     zero."""
-    monkeypatch.setattr(module, "SETTLE_S", 0.01)
+    monkeypatch.setattr(live_source, "SETTLE_S", 0.01)
     engine = as_server(tmp_path / "store")
     revision = commit(engine, Put("a", "k", 0), sync=False)
     while revision < 2 or engine._log.crc >> 24:
@@ -449,7 +449,7 @@ def test_a_write_under_way_is_waited_for(store: Path, tmp_path: Path, monkeypatc
     data = log.read_bytes()
     bounds = ends(data)
     os.truncate(log, bounds[-2] + 30)
-    monkeypatch.setattr(module.time, "sleep", lambda seconds: log.write_bytes(data))
+    monkeypatch.setattr(live_source.time, "sleep", lambda seconds: log.write_bytes(data))
     done = back_up(store, tmp_path / "copy")
     assert done.revision == RECORDS + 1 and not done.left_out
 

@@ -1,5 +1,5 @@
-"""The places to which a store can be copied: a new folder, or an empty prefix in etcd. In both, no server can open the
-copy before it is complete."""
+"""Define the destinations to which a store can be copied: a new folder, or an empty prefix in etcd. In both, no server
+can open the copy before it is complete."""
 
 from __future__ import annotations
 

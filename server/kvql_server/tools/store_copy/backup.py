@@ -22,12 +22,12 @@ from kvql_server.engines.hashtable.persistence.checkpoint_job import Job
 from kvql_server.engines.hashtable.resident import Resident
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.store_lock import Lock
-from kvql_server.tools.check_history import without_files
-from kvql_server.tools.copying import copy_checkpoint, copy_file
-from kvql_server.tools.examine import examine
-from kvql_server.tools.source import LostHistory, Source, good_end, open_all, read_history
+from kvql_server.tools.store_copy.destinations import NoBackup, Target, damaged_file
+from kvql_server.tools.store_copy.file_copy import copy_checkpoint, copy_file
+from kvql_server.tools.store_copy.live_source import LostHistory, Source, good_end, open_all, read_history
 from kvql_server.tools.stored_pairs import Loaded
-from kvql_server.tools.targets import NoBackup, Target, damaged_file
+from kvql_server.tools.verify.check_history import without_files
+from kvql_server.tools.verify.check_store import examine
 
 
 @dataclass(frozen=True, slots=True)

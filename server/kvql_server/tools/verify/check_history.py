@@ -16,8 +16,8 @@ from kvql_server.engines.disk.manifest import History, Manifest
 from kvql_server.engines.hashtable.history_archive import MAGIC
 from kvql_server.engines.hashtable.history_archive.volume import GivenUp, Volume
 from kvql_server.engines.hashtable.lsm.file import Damaged
-from kvql_server.tools.findings import Effect, FileLine, Finding, refusal
-from kvql_server.tools.values import why_no_entries
+from kvql_server.tools.verify.check_values import why_no_entries
+from kvql_server.tools.verify.findings import Effect, FileLine, Finding, refusal
 
 
 class HistoryCheck:

@@ -43,9 +43,10 @@ from kvql_server.sql.history.as_of import describe_period
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import MONGODB
 from kvql_server.system.user_limits import MAX_UNREVIEWED_ROWS
-from kvql_server.tools import new_folder, places
-from kvql_server.tools.backup import Backup, copy_store
-from kvql_server.tools.targets import NoBackup
+from kvql_server.tools import places
+from kvql_server.tools.store_copy import folder_writer
+from kvql_server.tools.store_copy.backup import Backup, copy_store
+from kvql_server.tools.store_copy.destinations import NoBackup
 
 
 class TooEarly(NoBackup):
@@ -127,7 +128,7 @@ async def _write(
             )
         show(f"reading revision {earlier.revision}")
         period = engine.history_defaults[0]
-        await new_folder.write(folder, earlier.revision, earlier.time, earlier.storages, earlier.pages(), period)
+        await folder_writer.write(folder, earlier.revision, earlier.time, earlier.storages, earlier.pages(), period)
         return earlier.revision, list(earlier.lacking.values())
 
 

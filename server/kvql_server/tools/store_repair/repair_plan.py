@@ -1,6 +1,6 @@
 """Repair a store if there is only one safe way: cut off a damaged log, write a missing MANIFEST (the list of files)
 again, rebuild the hash tables of a layer, drop damaged history, or remove the files of an interrupted change.
-Damaged blocks of pairs are only discarded on request (see ``discard``).
+Damaged blocks of pairs are only discarded on request (see ``discard_damaged``).
 
 :func:`plan` changes nothing, so that users can read the plan and confirm it. :func:`carry_out` makes the changes. Each
 file that is changed or removed is first copied to a file whose name ends in ``.before-repair``. If a repair is
@@ -28,15 +28,16 @@ from kvql_server.engines.hashtable.lsm.file import Layer
 from kvql_server.engines.hashtable.lsm.levels import slices_of
 from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.request.idempotency import OUTCOME
-from kvql_server.tools import check_history, check_layers, discard_report, salvage_history
-from kvql_server.tools.check_log import LogCheck, SegmentCheck
-from kvql_server.tools.copying import copy_file
-from kvql_server.tools.discard import Discard, log_empty_commit, write_files
-from kvql_server.tools.examine import Examination, examine
-from kvql_server.tools.findings import Effect, Finding, revisions
-from kvql_server.tools.rebuild import rebuilt
-from kvql_server.tools.salvage import PartId, Salvage, part_id
-from kvql_server.tools.stand_ins import NoStandIn, WithStandIns, make_stand_ins
+from kvql_server.tools.store_copy.file_copy import copy_file
+from kvql_server.tools.store_repair import discard_report, salvage_history
+from kvql_server.tools.store_repair.discard_damaged import Discard, log_empty_commit, write_files
+from kvql_server.tools.store_repair.placeholder_layers import NoStandIn, WithStandIns, make_stand_ins
+from kvql_server.tools.store_repair.rebuild_manifest import rebuilt
+from kvql_server.tools.store_repair.salvage import PartId, Salvage, part_id
+from kvql_server.tools.verify import check_history, check_layers
+from kvql_server.tools.verify.check_log import LogCheck, SegmentCheck
+from kvql_server.tools.verify.check_store import Examination, examine
+from kvql_server.tools.verify.findings import Effect, Finding, revisions
 
 UNKNOWN_REVISIONS: Final = 1_000_000
 """The number of revisions that the store leaves unused for each lost log file. Nobody knows how many commits the file

@@ -15,10 +15,10 @@ from kvql_server.engines.base import Put
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
 from kvql_server.system.clock import ManualClock
-from kvql_server.tools import repair
-from kvql_server.tools.examine import NoStore, examine
-from kvql_server.tools.findings import Effect
+from kvql_server.tools.store_repair import repair_plan
 from kvql_server.tools.stored_pairs import contents
+from kvql_server.tools.verify.check_store import NoStore, examine
+from kvql_server.tools.verify.findings import Effect
 
 from tests.folders import Opener, as_server, with_checkpoints
 from tests.hash_tables import RECORDS, abandon, commit, ends, expected, log_of, saved_file, state_of
@@ -35,9 +35,9 @@ def files_of(folder: Path) -> dict[str, bytes]:
 def repaired(folder: Path) -> str:
     """Repair the store, check the result, and return the messages."""
     before = files_of(folder)
-    plan = repair.plan(OsReader(), examine(OsReader(), str(folder)))
+    plan = repair_plan.plan(OsReader(), examine(OsReader(), str(folder)))
     assert files_of(folder) == before, "a plan changes nothing"
-    copies = repair.carry_out(OsFiles(), plan)
+    copies = repair_plan.carry_out(OsFiles(), plan)
     after = files_of(folder)
     for name, data in before.items():
         if after.get(name) != data:
@@ -45,7 +45,7 @@ def repaired(folder: Path) -> str:
     assert sorted(copies) == sorted(name for name in after if ".before-repair" in name and name not in before)
     assert all((folder / name).stat().st_mode & 0o777 == 0o600 for name in after if name not in before)
     assert examine(OsReader(), str(folder)).effect is None
-    assert repair.plan(OsReader(), examine(OsReader(), str(folder))).is_empty
+    assert repair_plan.plan(OsReader(), examine(OsReader(), str(folder))).is_empty
     return "\n".join(plan.said)
 
 
@@ -87,7 +87,7 @@ def test_a_repaired_store_can_be_damaged_and_repaired_again(store: Path) -> None
         log = log_of(store)
         with log.open("ab") as file:
             file.write(b"garbage")
-        repair.carry_out(OsFiles(), repair.plan(OsReader(), examine(OsReader(), str(store))))
+        repair_plan.carry_out(OsFiles(), repair_plan.plan(OsReader(), examine(OsReader(), str(store))))
     assert {path.name for path in store.glob("*.before-repair*")} == {
         f"{log.name}.before-repair",
         f"{log.name}.before-repair-2",
@@ -219,8 +219,8 @@ def test_a_damaged_checkpoint_needs_a_backup(open_folder: Opener, store: Path) -
             path.write_bytes(data[:50] + b"!" + data[51:])
         else:
             path.unlink()
-        with pytest.raises(repair.Unrepairable, match="cannot be repaired safely"):
-            repair.plan(OsReader(), examine(OsReader(), str(store)))
+        with pytest.raises(repair_plan.Unrepairable, match="cannot be repaired safely"):
+            repair_plan.plan(OsReader(), examine(OsReader(), str(store)))
         path.write_bytes(data)
 
 
@@ -249,8 +249,8 @@ def test_files_of_two_stores_are_not_mixed(store: Path, tmp_path: Path) -> None:
     engine.close_now()
     shutil.copy(log_of(other), store)
     (store / "MANIFEST").unlink()
-    with pytest.raises(repair.Unrepairable):
-        repair.plan(OsReader(), examine(OsReader(), str(store)))
+    with pytest.raises(repair_plan.Unrepairable):
+        repair_plan.plan(OsReader(), examine(OsReader(), str(store)))
 
 
 def test_a_newer_format_is_left_alone(store: Path) -> None:
@@ -260,8 +260,8 @@ def test_a_newer_format_is_left_alone(store: Path) -> None:
     log.write_bytes(data)
     done = examine(OsReader(), str(store))
     assert "has format 2, but this release only supports formats up to 1; upgrade KVQL" in done.findings[0].reason
-    with pytest.raises(repair.Unrepairable, match="newer release"):
-        repair.plan(OsReader(), done)
+    with pytest.raises(repair_plan.Unrepairable, match="newer release"):
+        repair_plan.plan(OsReader(), done)
 
 
 def test_leftovers_are_set_aside_and_nothing_else(store: Path, tmp_path: Path) -> None:
@@ -291,12 +291,12 @@ def test_a_repaired_store_has_the_state_of_one_revision(open_folder: Opener, see
         before = {path: bytes(inode.data) for path, inode in disk.names_now.items()}
         try:
             done = examine(disk, FOLDER)
-            plan = repair.plan(disk, done)
-        except (repair.Unrepairable, NoStore):
+            plan = repair_plan.plan(disk, done)
+        except (repair_plan.Unrepairable, NoStore):
             assert before == {path: bytes(inode.data) for path, inode in disk.names_now.items()}
             outcomes["refused"] += 1
             continue
-        repair.carry_out(disk, plan)
+        repair_plan.carry_out(disk, plan)
         outcomes["repaired"] += 1
         after = {bytes(inode.data) for inode in disk.names_now.values()}
         assert set(before.values()) <= after, how
@@ -329,21 +329,21 @@ def test_a_power_loss_during_a_repair(open_folder: Opener, kind: str) -> None:
     whole.sync_folder(FOLDER)
     whole.calls = 0
     plain = copy.deepcopy(whole)
-    repair.carry_out(plain, repair.plan(plain, examine(plain, FOLDER)))
+    repair_plan.carry_out(plain, repair_plan.plan(plain, examine(plain, FOLDER)))
     good = examine(plain, FOLDER).revision
     for dies_at in range(1, 1000):
         rng = random.Random(dies_at)
         disk = copy.deepcopy(whole)
-        plan = repair.plan(disk, examine(disk, FOLDER))
+        plan = repair_plan.plan(disk, examine(disk, FOLDER))
         disk.die_at(disk.calls + dies_at)
         try:
-            repair.carry_out(disk, plan)
+            repair_plan.carry_out(disk, plan)
         except PowerLoss:
             disk = disk.crashed(rng)
         else:
             break
-        again = repair.plan(disk, examine(disk, FOLDER))
-        repair.carry_out(disk, again)
+        again = repair_plan.plan(disk, examine(disk, FOLDER))
+        repair_plan.carry_out(disk, again)
         done = examine(disk, FOLDER)
         assert done.effect is None and done.revision == good
         engine = open_folder(FOLDER, files=disk, clock=ManualClock())
