@@ -14,7 +14,7 @@ import pytest
 
 from tests import needs
 from tests.checkout import ROOT
-from tests.server.tools.continuous import seaweed
+from tests.server.tools.continuous_backup import seaweed
 from tests.servers import BIN
 from tools.processes import free_ports
 

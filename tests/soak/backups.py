@@ -24,7 +24,7 @@ from kvql_server.system import backup_reports, exits
 import kvql
 from tests import preloaded
 from tests.checkout import ROOT
-from tests.server.tools.continuous.rig import KEY
+from tests.server.tools.continuous_backup.rig import KEY
 from tests.servers import WAIT_S, Server, wait_until
 from tests.spilling import SERVER_PREFIX
 
@@ -66,7 +66,7 @@ class Run:
 
     def launch(self, *arguments, killing=KILLING):
         faults = map(str, (self.seeds.randrange(2**32), FAILING, killing))
-        command = [sys.executable, "-m", "tests.server.tools.continuous.rig", *faults, *map(str, arguments)]
+        command = [sys.executable, "-m", "tests.server.tools.continuous_backup.rig", *faults, *map(str, arguments)]
         command += ["--key-file", str(self.folder / "key")]
         with tempfile.NamedTemporaryFile("w", dir=self.folder, suffix=".log", delete=False) as log:
             process = preloaded.popen(command, cwd=ROOT, stdout=log, stderr=log)

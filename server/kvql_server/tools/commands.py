@@ -37,7 +37,7 @@ from kvql_server.tools.verify.findings import Effect
 
 if TYPE_CHECKING:
     from kvql_server.engines.disk.files import Reader
-    from kvql_server.tools.continuous.restoring import Restoration
+    from kvql_server.tools.continuous_backup.restoring import Restoration
     from kvql_server.tools.places import Place
     from kvql_server.tools.store_copy.backup import Backup
     from kvql_server.tools.store_repair.repair_plan import Plan
@@ -79,7 +79,7 @@ def _refuse_backup_url(target: str) -> None:
 
 @contextlib.contextmanager
 def _exit_codes(target: str) -> Iterator[None]:
-    from kvql_server.tools.continuous.errors import Away
+    from kvql_server.tools.continuous_backup.errors import Away
     from kvql_server.tools.store_copy.destinations import NoBackup
     from kvql_server.tools.verify.check_store import NoStore
 
@@ -531,7 +531,7 @@ def _send(
 ) -> None:
     from kvql_server.system import audit, hangup
     from kvql_server.tools import places
-    from kvql_server.tools.continuous import ending, following
+    from kvql_server.tools.continuous_backup import ending, following
 
     if places.is_url(folder) or folder.startswith(MONGODB) or backup_options.is_url(folder):
         fail(
@@ -557,7 +557,7 @@ def _send(
 
 
 def _send_once(folder: str, options: backup_options.Options, *, take_over: bool) -> None:
-    from kvql_server.tools.continuous import delegating, following
+    from kvql_server.tools.continuous_backup import follower_requests, following
 
     point = None
     while point is None:
@@ -571,7 +571,7 @@ def _send_once(folder: str, options: backup_options.Options, *, take_over: bool)
             # a follower keeps its own period, so it cannot take another one
             if not (options.keep_s == 0 or (take_over and options.keep_s is None)):
                 raise
-            point = delegating.send(folder, options, forces=take_over)
+            point = follower_requests.send(folder, options, forces=take_over)
             sent = "sent by the running backup process"
             warnings = []
     click.echo(f"backup at {options.address.name} updated (revision {point.revision}, {sent}, store ID {point.store})")
@@ -633,9 +633,9 @@ def _refuse_folder(source: str, to: str, as_of: str | None) -> None:
 def _restore(
     url: str, to: str, key_file: str | None, as_of: str | None, store: str | None, *, is_partial: bool = False
 ) -> Restoration:
-    from kvql_server.tools.continuous import restoring
-    from kvql_server.tools.continuous.choosing import Moment
-    from kvql_server.tools.continuous.points import Points
+    from kvql_server.tools.continuous_backup import restoring
+    from kvql_server.tools.continuous_backup.choosing import Moment
+    from kvql_server.tools.continuous_backup.points import Points
 
     moment = Moment() if as_of is None else Moment(*_moment(as_of))
     with _exit_codes(to), _progress() as show:

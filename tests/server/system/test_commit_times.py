@@ -17,7 +17,7 @@ from kvql import errors
 from kvql.values import from_micros, to_micros
 from tests.machine import DAY_S, SECOND, Machine
 from tests.repetitions import enough
-from tests.server.tools.continuous.rig import run
+from tests.server.tools.continuous_backup.rig import run
 from tests.spilling import spill_early
 
 pytestmark = pytest.mark.skipif(not uptime.boot(), reason="this system cannot detect a reboot")

@@ -18,7 +18,7 @@ from kvql_shell.main import main
 import kvql
 from kvql.cache.invalidation import StaleKeys, seen_revision
 from tests.machine import DAY_S, SECOND, Machine
-from tests.server.tools.continuous.rig import Backup, run
+from tests.server.tools.continuous_backup.rig import Backup, run
 from tests.server.tools.store_repair.test_discard_damaged import damage_first_block, discarded
 from tests.servers import PASSWORD, Server, wait_until
 

@@ -15,7 +15,7 @@ from kvql_server.frontends.shared.listener import listen
 from kvql_server.system import certs, config, exits
 
 import kvql
-from tests.server.tools.continuous.rig import run
+from tests.server.tools.continuous_backup.rig import run
 from tests.servers import BIN, Server
 
 

@@ -1,4 +1,4 @@
-"""Compress the content of an object into its envelope, which detects damage. With a key, encrypt it by AES-256-GCM.
+"""Compress a backup object, and wrap it in an envelope that detects damage. With a key, encrypt it by AES-256-GCM.
 
 The name of an object is part of its checksum or tag, so no object can stand in for another. Only a key needs the
 package cryptography, which is large, and does not load under Wine 8.
@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines import base
-from kvql_server.tools.continuous.errors import Broken, Refused
+from kvql_server.tools.continuous_backup.errors import Broken, Refused
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM

@@ -9,10 +9,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
-from kvql_server.tools.continuous import following, marks, signs
-from kvql_server.tools.continuous.errors import Away, Refused, Waiting
+from kvql_server.tools.continuous_backup import following, heartbeat, marker_files
+from kvql_server.tools.continuous_backup.errors import Away, Refused, Waiting
 
-from tests.server.tools.continuous.rig import connect, rows, run, succeeds
+from tests.server.tools.continuous_backup.rig import connect, rows, run, succeeds
 from tests.servers import wait_until
 
 pytestmark = pytest.mark.long
@@ -21,9 +21,9 @@ HOUR_S = 3600
 
 @pytest.fixture(autouse=True)
 def _on_two_machines(_impatient, monkeypatch):
-    monkeypatch.setattr(marks, "is_held", lambda path, identity: False)
-    monkeypatch.setattr(signs, "SILENCE_S", HOUR_S)
-    monkeypatch.setattr(signs, "EVERY_S", 0.05)
+    monkeypatch.setattr(marker_files, "is_held", lambda path, identity: False)
+    monkeypatch.setattr(heartbeat, "SILENCE_S", HOUR_S)
+    monkeypatch.setattr(heartbeat, "EVERY_S", 0.05)
     monkeypatch.setattr(following, "EVERY_S", 0.02)
     monkeypatch.setattr(signal, "signal", lambda number, handler: None)
 
@@ -82,7 +82,7 @@ def test_a_single_backup_waits_for_the_rest_of_the_silence(second, backup, monke
         with pytest.raises(Waiting):
             writer.send()
         assert restored_count(backup) == 200
-        writer.once(lambda sentence: monkeypatch.setattr(signs, "SILENCE_S", 0.1))
+        writer.once(lambda sentence: monkeypatch.setattr(heartbeat, "SILENCE_S", 0.1))
     assert restored_count(backup) == 10
 
 
@@ -171,6 +171,6 @@ def test_verify_fails_if_the_writer_is_silent_or_keeps_failing(con, data, backup
     assert done.exit_code == 1 and "not sent a heartbeat for 5 h" in done.output
     assert backup.send(data) == point
     succeeds("verify", backup.url, "--max-age", "1h")
-    signs.write(backup.points, signs.Sign(point.store, "", time.time_ns() // 1000, failing_since=point.time))
+    heartbeat.write(backup.points, heartbeat.Sign(point.store, "", time.time_ns() // 1000, failing_since=point.time))
     done = run("verify", backup.url, "--max-age", "1h")
     assert done.exit_code == 1 and "failing for 5 h" in done.output

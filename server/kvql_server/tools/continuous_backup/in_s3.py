@@ -20,9 +20,9 @@ from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedEr
 from obstore.store import S3Store
 
 from kvql_server.system.backup_options import S3Address
-from kvql_server.tools.continuous import objects
-from kvql_server.tools.continuous.errors import Away, Busy, Denied, NoBucket, StillListed
-from kvql_server.tools.continuous.objects import Listed
+from kvql_server.tools.continuous_backup import storage_interface
+from kvql_server.tools.continuous_backup.errors import Away, Busy, Denied, NoBucket, StillListed
+from kvql_server.tools.continuous_backup.storage_interface import Listed
 
 PAGE_NAMES = 1000
 _SECRETS: Final = ("AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_ACCESS_KEY_ID")
@@ -74,12 +74,12 @@ class InS3:
             config["checksum_algorithm"] = "SHA256"
         options: Any = {
             "allow_http": address.endpoint.startswith("http:"),
-            "timeout": timedelta(seconds=objects.TRANSFER_BYTES_MAX / objects.RATE_MIN),
+            "timeout": timedelta(seconds=storage_interface.TRANSFER_BYTES_MAX / storage_interface.RATE_MIN),
         }
         if address.ca_bundle:
             options["root_certificate"] = _read_bundle(address.ca_bundle)
         if not is_long_upload:  # obstore counts the time of an upload as silence
-            options["read_timeout"] = timedelta(seconds=objects.LIMIT_S)
+            options["read_timeout"] = timedelta(seconds=storage_interface.LIMIT_S)
         client = S3Store(
             address.bucket,
             prefix=address.prefix or None,
@@ -112,7 +112,7 @@ class InS3:
         if code is not None and code[1] == "NoSuchBucket":
             return NoBucket(f"cannot use {self._where}: the bucket does not exist")
         if status is None and "TimedOut" in text:
-            return Away(f"{self._where} did not respond within {objects.LIMIT_S:g} seconds")
+            return Away(f"{self._where} did not respond within {storage_interface.LIMIT_S:g} seconds")
         if status is None:
             causes = re.findall(r'message: "([^"]+)"|(InvalidCertificate|IncompleteMessage)', text)
             cause = "".join(causes[-1]) if causes else re.sub(r" in [\d.]+\w?s\b", "", text.partition("\n")[0])

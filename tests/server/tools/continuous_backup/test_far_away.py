@@ -14,13 +14,13 @@ from datetime import UTC, datetime
 import pytest
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.system import backup_options, certs
-from kvql_server.tools.continuous import far_end, in_folder, objects, sending
-from kvql_server.tools.continuous.points import Points, point_name
+from kvql_server.tools.continuous_backup import far_end, in_folder, sending, storage_interface
+from kvql_server.tools.continuous_backup.points import Points, point_name
 from kvql_server.tools.status import read_manifest
 
-from tests.server.tools.continuous import seaweed
-from tests.server.tools.continuous.fake_s3 import FakeS3
-from tests.server.tools.continuous.rig import KEY, Backup, connect, filled, rows, run, succeeds
+from tests.server.tools.continuous_backup import seaweed
+from tests.server.tools.continuous_backup.fake_s3 import FakeS3
+from tests.server.tools.continuous_backup.rig import KEY, Backup, connect, filled, rows, run, succeeds
 from tests.servers import WAIT_S
 from tests.stores.make import HERE
 
@@ -68,7 +68,7 @@ def test_a_restore_reads_in_parallel_and_outlasts_errors(s3, con, data, tmp_path
 
 
 def test_an_upload_may_take_long_while_the_far_end_answers(s3, monkeypatch):
-    monkeypatch.setattr(objects, "LIMIT_S", 1)
+    monkeypatch.setattr(storage_interface, "LIMIT_S", 1)
     probes = threading.Semaphore(0)
 
     def before(request):

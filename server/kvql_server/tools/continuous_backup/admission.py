@@ -1,15 +1,15 @@
-"""Decide whether a store may add points to a backup that has some.
+"""Decide whether a store may add restore points to a backup that already has some.
 
 A restore takes the newest point. So a copy of the store, or a restored one, must not write while the store itself goes
-on: its older state would hide the right one. A store that passes here must still wait for ``signs.Silence``.
+on: its older state would hide the right one. A store that passes here must still wait for ``heartbeat.Silence``.
 """
 
 from __future__ import annotations
 
-from kvql_server.tools.continuous import marks
-from kvql_server.tools.continuous.errors import TAKE_OVER, Refused
-from kvql_server.tools.continuous.marks import Marks, Restored
-from kvql_server.tools.continuous.points import Point
+from kvql_server.tools.continuous_backup import marker_files
+from kvql_server.tools.continuous_backup.errors import TAKE_OVER, Refused
+from kvql_server.tools.continuous_backup.marker_files import Marks, Restored
+from kvql_server.tools.continuous_backup.points import Point
 
 
 def admit(
@@ -19,7 +19,7 @@ def admit(
     reserved. If the operator ``forces`` it, any descendant of the backup's stores may."""
     is_same_folder = newest.lock_id == own.lock_id
     has_returned = any(one.store == store for one in newest.replaced)
-    if not is_same_folder and not (forces and has_returned) and marks.is_held(newest.lock, newest.lock_id):
+    if not is_same_folder and not (forces and has_returned) and marker_files.is_held(newest.lock, newest.lock_id):
         advice = "choose another URL, or stop that process if this store is meant to replace the original"
         raise Refused(f"another process is already writing to {url}; {advice}")
     if origin is not None and origin.backup != newest.backup:

@@ -20,9 +20,9 @@ from itertools import takewhile
 from typing import Final
 
 from kvql_server.system.clock import Clock
-from kvql_server.tools.continuous.errors import Away, Denied
-from kvql_server.tools.continuous.objects import TEMPORARY
-from kvql_server.tools.continuous.points import Points, point_name
+from kvql_server.tools.continuous_backup.errors import Away, Denied
+from kvql_server.tools.continuous_backup.points import Points, point_name
+from kvql_server.tools.continuous_backup.storage_interface import TEMPORARY
 
 KEEP_S: Final = 7 * 86_400.0
 LEASE_S = 900.0

@@ -12,7 +12,7 @@ import pytest
 from kvql_server.system import backup_reports
 
 from tests import preloaded
-from tests.server.tools.continuous.rig import KEY, filled, rows, run
+from tests.server.tools.continuous_backup.rig import KEY, filled, rows, run
 from tests.servers import BIN, WAIT_S, Server, wait_until
 
 S3 = "s3://bucket/kvql?endpoint=http://127.0.0.1:9"

@@ -5,12 +5,12 @@ from contextlib import closing
 
 import pytest
 from kvql_server.system import backup_options
-from kvql_server.tools.continuous import far_end, in_s3, objects, signs
-from kvql_server.tools.continuous.points import point_name
+from kvql_server.tools.continuous_backup import far_end, heartbeat, in_s3, storage_interface
+from kvql_server.tools.continuous_backup.points import point_name
 
 from tests.repetitions import enough
-from tests.server.tools.continuous import seaweed
-from tests.server.tools.continuous.rig import KEY, rows, run
+from tests.server.tools.continuous_backup import seaweed
+from tests.server.tools.continuous_backup.rig import KEY, rows, run
 from tests.soak import backups
 from tools.processes import free_ports
 
@@ -78,7 +78,7 @@ def test_errors_name_the_cause_without_secrets(port, con, data, tmp_path, monkey
     assert "the bucket does not exist" in failure("verify", url_at(port, "a", "missing"))
     assert "Connection refused" in failure("backup", data, url_at(*free_ports(1), "a"), "--no-encryption")
     with closing(seaweed.Proxy(port)) as proxy, monkeypatch.context() as patch:
-        patch.setattr(objects, "LIMIT_S", 0.2)
+        patch.setattr(storage_interface, "LIMIT_S", 0.2)
         proxy.fate = lambda request: "freeze"
         assert "did not respond" in failure("backup", data, url_at(proxy.port, "a"), "--no-encryption")
     for name, cause in zip(seaweed.KEYS, ("InvalidAccessKeyId", "SignatureDoesNotMatch"), strict=True):
@@ -96,7 +96,7 @@ def test_kills_at_random_steps(port, tmp_path):
 def test_the_listing_shows_whether_an_object_exists(port, monkeypatch):
     place = in_s3.InS3(backup_options.address_of(url_at(port, "a shop/listed")))
     monkeypatch.setattr(place, "is_visible", lambda name: False)
-    names = [*map(point_name, range(8, 22)), signs.NAME]
+    names = [*map(point_name, range(8, 22)), heartbeat.NAME]
     for name in names[::2]:
         place.put(name, b"")
     assert [name for name in names if place.exists(name)] == names[::2]

@@ -1,4 +1,4 @@
-"""Find the lines of a backup that two stores claim, and choose one for a restore.
+"""Detect the diverged timelines (*lines*) of a backup that two stores have written to, and choose one for a restore.
 
 Silence does not prove that a store is lost. If a replaced store returns, it writes a *side line*: a whole backup of its
 own below the URL. So each line has one writer, and neither can harm the other. The points of the main line list the
@@ -12,11 +12,11 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from kvql.values import from_micros, timestamp_text
-from kvql_server.tools.continuous import signs
-from kvql_server.tools.continuous.choosing import Chooser, Moment
-from kvql_server.tools.continuous.errors import NoBucket, NoPlace, Refused
-from kvql_server.tools.continuous.objects import PIECES, POINTS, SIGNS, TEMPORARY
-from kvql_server.tools.continuous.points import Point, Points, Replaced
+from kvql_server.tools.continuous_backup import heartbeat
+from kvql_server.tools.continuous_backup.choosing import Chooser, Moment
+from kvql_server.tools.continuous_backup.errors import NoBucket, NoPlace, Refused
+from kvql_server.tools.continuous_backup.points import Point, Points, Replaced
+from kvql_server.tools.continuous_backup.storage_interface import PIECES, POINTS, SIGNS, TEMPORARY
 
 
 def open_for(newest: Point | None, store: str) -> Replaced | None:
@@ -93,7 +93,7 @@ def _refuse_rivals(main: Points, newest: Point) -> None:
     for entry in [one for one in newest.replaced if not one.closed_at]:
         if (side := _side(main, entry)) is not None:
             rivals.append(_choice(side.newest, "the original store, which is back online"))
-        elif main.side_line(entry).far.exists(signs.NAME):
+        elif main.side_line(entry).far.exists(heartbeat.NAME):
             rivals.append(_choice(entry, "the original store, which is back online but has no new restore point yet"))
     if rivals:
         choices = "".join([*rivals, _choice(newest, "the restored store")])

@@ -1,4 +1,4 @@
-"""Write a backup once, or again and again while the store is in use."""
+"""Write a backup once, or repeatedly while the store is in use."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from kvql_server.engines.disk import clock_file
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.system.backup_options import Options
 from kvql_server.system.backup_reports import Report
-from kvql_server.tools.continuous import lines, marks, retention, signs
-from kvql_server.tools.continuous.errors import Denied, Refused, Waiting
-from kvql_server.tools.continuous.marks import Marks
-from kvql_server.tools.continuous.points import Point, Points
-from kvql_server.tools.continuous.sending import Sender
+from kvql_server.tools.continuous_backup import diverged_timelines, heartbeat, marker_files, retention
+from kvql_server.tools.continuous_backup.errors import Denied, Refused, Waiting
+from kvql_server.tools.continuous_backup.marker_files import Marks
+from kvql_server.tools.continuous_backup.points import Point, Points
+from kvql_server.tools.continuous_backup.sending import Sender
 from kvql_server.tools.status import read_manifest
 from kvql_server.tools.store_copy.destinations import NoBackup
 
@@ -96,7 +96,7 @@ class Writer:
         try:
             ends = [retention.prune(sender.points, sender.keep_s, now_s)]
             if (newest := sender.newest) is not None:
-                ends.append(lines.remove_closed(self._points, newest.point, sender.keep_s, now_s))
+                ends.append(diverged_timelines.remove_closed(self._points, newest.point, sender.keep_s, now_s))
         except _FAILURES as e:
             self.upkeep_error = f"old restore points could not be removed: {e}"
             return now_s
@@ -177,13 +177,13 @@ class Writer:
 
     def _send_as_requested(self) -> Point:
         requests = self._own.requests()
-        if marks.TAKE_OVER in requests:
+        if marker_files.TAKE_OVER in requests:
             self.sender.forces = True
             self.sender.is_outdated = True
         try:
             return self.send()
         finally:
-            if marks.TAKE_OVER in requests and self.sender.forces:  # its command reports the failure
+            if marker_files.TAKE_OVER in requests and self.sender.forces:  # its command reports the failure
                 self.sender.forces = False
                 self.sender.is_outdated = True
             self._own.remove_requests(requests)
@@ -198,7 +198,7 @@ class Writer:
     def _show_life(self, ended: threading.Event) -> None:
         """Write signs beside the sender, which may need hours for one point."""
         has_failed = False
-        while not ended.wait(EVERY_S if has_failed else signs.EVERY_S):
+        while not ended.wait(EVERY_S if has_failed else heartbeat.EVERY_S):
             try:
                 self.sender.show_life()
                 has_failed = False

@@ -4,10 +4,10 @@ import os
 import time
 
 import pytest
-from kvql_server.tools.continuous import in_folder, retention
-from kvql_server.tools.continuous.errors import Away, Denied
+from kvql_server.tools.continuous_backup import in_folder, retention
+from kvql_server.tools.continuous_backup.errors import Away, Denied
 
-from tests.server.tools.continuous.rig import Backup, rows, run
+from tests.server.tools.continuous_backup.rig import Backup, rows, run
 
 LATER = time.time() + 10**8
 

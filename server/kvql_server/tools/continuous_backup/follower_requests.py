@@ -1,4 +1,5 @@
-"""Carry out ``backup --take-over`` and ``backup --keep 0s`` beside a follower, so that its server need not stop.
+"""Pass ``backup --take-over`` and ``backup --keep 0s`` to a running ``backup --follow`` process (the *follower*), so
+that its server needn't stop.
 
 The command creates a file in the folder of the store. The follower makes an attempt at once, and removes the file.
 """
@@ -14,10 +15,10 @@ from kvql_server.engines.disk import clock_file
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.system import backup_reports
 from kvql_server.system.backup_options import Options
-from kvql_server.tools.continuous import lines, marks, retention
-from kvql_server.tools.continuous.choosing import Chooser
-from kvql_server.tools.continuous.errors import Refused
-from kvql_server.tools.continuous.points import Point, Points
+from kvql_server.tools.continuous_backup import diverged_timelines, marker_files, retention
+from kvql_server.tools.continuous_backup.choosing import Chooser
+from kvql_server.tools.continuous_backup.errors import Refused
+from kvql_server.tools.continuous_backup.points import Point, Points
 from kvql_server.tools.status import read_manifest
 
 _WAIT_S: Final = 600.0
@@ -29,10 +30,10 @@ def send(folder: str, options: Options, *, forces: bool) -> Point | None:
     store = read_manifest(OsReader(), folder).store
     points = Points.at(options)
     Chooser(points).newest  # noqa: B018 - a wrong key must fail before anything changes
-    if not _ask(marks.stem_of(folder, options.address), marks.TAKE_OVER if forces else marks.SEND):
+    if not _ask(marker_files.stem_of(folder, options.address), marker_files.TAKE_OVER if forces else marker_files.SEND):
         return None
     newest = Chooser(points).newest
-    if (entry := lines.open_for(newest, store)) is not None:
+    if (entry := diverged_timelines.open_for(newest, store)) is not None:
         points = points.side_line(entry)
         newest = Chooser(points).newest
     if newest.store != store:
@@ -40,7 +41,7 @@ def send(folder: str, options: Options, *, forces: bool) -> Point | None:
     if options.keep_s == 0:
         now_s = retention.cautious_time_s(clock_file.join(folder))  # a running restore must keep its lease
         retention.prune(points, 0, now_s)
-        lines.remove_closed(points, newest, 0, now_s)
+        diverged_timelines.remove_closed(points, newest, 0, now_s)
     return newest
 
 
@@ -51,7 +52,7 @@ def _ask(stem: str, kind: str) -> bool:
     request.touch()
     try:
         while request.exists():
-            if not marks.is_locked(f"{stem}.lock"):
+            if not marker_files.is_locked(f"{stem}.lock"):
                 return False
             if time.monotonic() > ends_s:
                 raise base.Locked("the running backup process is not responding; stop it, and try again")

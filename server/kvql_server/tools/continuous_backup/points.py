@@ -1,4 +1,4 @@
-"""Define the points and pieces of a backup, and read and write them.
+"""Define, read and write the restore points of a backup and the file pieces that they refer to.
 
 A piece has the number of the point for which it was sent. A point may name only pieces with its own number, and those
 that the point directly before it names. So retention needs to read only the oldest point that stays.
@@ -17,11 +17,11 @@ import msgspec
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.system.backup_options import Options, S3Address
-from kvql_server.tools.continuous import far_end
-from kvql_server.tools.continuous.errors import Broken
-from kvql_server.tools.continuous.far_end import FarEnd, Manner, objects_at
-from kvql_server.tools.continuous.objects import PIECES, POINTS, Listed
-from kvql_server.tools.continuous.sealing import DIGEST_BYTES, Sealer
+from kvql_server.tools.continuous_backup import far_end
+from kvql_server.tools.continuous_backup.errors import Broken
+from kvql_server.tools.continuous_backup.far_end import FarEnd, Manner, objects_at
+from kvql_server.tools.continuous_backup.sealing import DIGEST_BYTES, Sealer
+from kvql_server.tools.continuous_backup.storage_interface import PIECES, POINTS, Listed
 
 T = TypeVar("T")
 

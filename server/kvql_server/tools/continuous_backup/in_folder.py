@@ -16,8 +16,8 @@ from kvql_server.engines.disk.os_files import OsFiles, OsReader
 from kvql_server.engines.disk.program_lock import wait_for
 from kvql_server.system.backup_options import FolderAddress
 from kvql_server.system.os_calls import native
-from kvql_server.tools.continuous.errors import Away, Denied, NoPlace, Refused
-from kvql_server.tools.continuous.objects import PIECES, POINTS, SIGNS, TEMPORARY, Listed
+from kvql_server.tools.continuous_backup.errors import Away, Denied, NoPlace, Refused
+from kvql_server.tools.continuous_backup.storage_interface import PIECES, POINTS, SIGNS, TEMPORARY, Listed
 
 PAGE_NAMES = 50_000
 _FOLDERS: Final = (POINTS, PIECES, SIGNS, TEMPORARY)

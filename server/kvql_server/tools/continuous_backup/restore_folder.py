@@ -18,7 +18,7 @@ from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.hashtable.recovery import OURS
 from kvql_server.system import private_file
 from kvql_server.system.os_calls import FolderLock, native
-from kvql_server.tools.continuous.marks import RESTORED
+from kvql_server.tools.continuous_backup.marker_files import RESTORED
 from kvql_server.tools.store_copy.destinations import NoBackup
 
 WORK: Final = ".restoring"

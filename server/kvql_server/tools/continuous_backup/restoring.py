@@ -17,14 +17,14 @@ from kvql_server.engines.disk.file_snapshot import View
 from kvql_server.engines.disk.files import File, write_all
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
 from kvql_server.engines.hashtable.lsm.file import Pieces
-from kvql_server.tools.continuous import lines, signs
-from kvql_server.tools.continuous.choosing import Choice, Chooser, Moment
-from kvql_server.tools.continuous.destination import Destination
-from kvql_server.tools.continuous.errors import Away, Broken, Ended
-from kvql_server.tools.continuous.marks import Restored
-from kvql_server.tools.continuous.points import Piece, Point, Points, Whole, point_name
-from kvql_server.tools.continuous.retention import leased
-from kvql_server.tools.continuous.rewinding import check_time, rewind
+from kvql_server.tools.continuous_backup import diverged_timelines, heartbeat
+from kvql_server.tools.continuous_backup.choosing import Choice, Chooser, Moment
+from kvql_server.tools.continuous_backup.errors import Away, Broken, Ended
+from kvql_server.tools.continuous_backup.marker_files import Restored
+from kvql_server.tools.continuous_backup.points import Piece, Point, Points, Whole, point_name
+from kvql_server.tools.continuous_backup.restore_folder import Destination
+from kvql_server.tools.continuous_backup.retention import leased
+from kvql_server.tools.continuous_backup.rewinding import check_time, rewind
 from kvql_server.tools.store_copy.destinations import NoBackup
 from kvql_server.tools.store_copy.file_copy import copy_checkpoint
 from kvql_server.tools.verify.check_store import Examination, examine
@@ -45,7 +45,7 @@ class Restoration:
     points: int
     warnings: list[str]
     examination: Examination
-    sign: signs.Sign
+    sign: heartbeat.Sign
     sign_age_s: float
     """The writer's last sign of life, and its age when it was read."""
 
@@ -80,7 +80,7 @@ def _restore(
     point = choice.point
     newest = chooser.newest
     oldest = chooser.oldest
-    sign = signs.newest(points, newest)
+    sign = heartbeat.newest(points, newest)
     sign_age_s = max(0, time.time() - sign.time / 1_000_000)
     warnings = list(point.lacks)
     warnings += [f"{error}, but is not needed for this restore point" for error in chooser.damage.values()]
@@ -108,7 +108,7 @@ def _download(
     """Choose a point, protect it from retention, and write its files. Begin again if it has ended all the same."""
     for _ in range(_CHOOSE_AGAIN):
         try:
-            chooser = lines.select(main, store, moment)
+            chooser = diverged_timelines.select(main, store, moment)
         except Ended:
             continue
         points = chooser.points

@@ -12,11 +12,11 @@ from pathlib import Path
 from click.testing import CliRunner
 from kvql_server.main import main
 from kvql_server.system import backup_options
-from kvql_server.tools.continuous import far_end, following, points, restoring, signs
-from kvql_server.tools.continuous.choosing import Moment
-from kvql_server.tools.continuous.errors import Away
-from kvql_server.tools.continuous.far_end import FarEnd, objects_at
-from kvql_server.tools.continuous.points import Points
+from kvql_server.tools.continuous_backup import far_end, following, heartbeat, points, restoring
+from kvql_server.tools.continuous_backup.choosing import Moment
+from kvql_server.tools.continuous_backup.errors import Away
+from kvql_server.tools.continuous_backup.far_end import FarEnd, objects_at
+from kvql_server.tools.continuous_backup.points import Points
 
 import kvql
 
@@ -97,7 +97,7 @@ class Backup:
 
     def objects(self, folder="*"):
         """Return the objects without the sign of life, which changes."""
-        return sorted(set(self.folder.glob(f"{folder}/*")) - {self.folder / signs.NAME})
+        return sorted(set(self.folder.glob(f"{folder}/*")) - {self.folder / heartbeat.NAME})
 
 
 def unreliable(rng, failing, killing):
@@ -133,8 +133,8 @@ def _run_with_faults(seed, failing, killing):
     points.objects_at = hooked
     far_end.PAUSES_S = (0.001,) * 2
     far_end.PATIENT_PAUSE_S = 0.001
-    signs.SILENCE_S = 0.1
-    signs.EVERY_S = 0.5
+    heartbeat.SILENCE_S = 0.1
+    heartbeat.EVERY_S = 0.5
     following.EVERY_S = 0.02
     for name in ("rename", "link", "fsync", "unlink"):
         setattr(os, name, mortal(getattr(os, name)))

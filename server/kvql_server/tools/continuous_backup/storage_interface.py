@@ -1,4 +1,4 @@
-"""The operations that a backup needs of its far end. ``in_folder`` and ``in_s3`` have them."""
+"""Define the operations that a backup needs from its remote storage. ``in_folder`` and ``in_s3`` have them."""
 
 from __future__ import annotations
 

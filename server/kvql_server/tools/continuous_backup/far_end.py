@@ -1,4 +1,4 @@
-"""Call the far end of a backup with a limit on its silence, and repeat calls that fail.
+"""Call a backup's remote storage (the *far end*) with an inactivity timeout, and retry calls that fail.
 
 Each call runs in a thread of its own, because neither obstore nor a frozen network disk returns for a signal.
 """
@@ -16,10 +16,10 @@ from itertools import chain, islice, repeat
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from kvql_server.system.backup_options import Address, FolderAddress
-from kvql_server.tools.continuous import objects
-from kvql_server.tools.continuous.errors import Away, Busy, Denied, Refused, StillListed
-from kvql_server.tools.continuous.in_folder import InFolder
-from kvql_server.tools.continuous.objects import TEMPORARY, Listed, Objects
+from kvql_server.tools.continuous_backup import storage_interface
+from kvql_server.tools.continuous_backup.errors import Away, Busy, Denied, Refused, StillListed
+from kvql_server.tools.continuous_backup.in_folder import InFolder
+from kvql_server.tools.continuous_backup.storage_interface import TEMPORARY, Listed, Objects
 
 T = TypeVar("T")
 
@@ -38,7 +38,7 @@ _DELETED_AT_ONCE: Final = 1000
 def objects_at(address: Address) -> Objects:
     if isinstance(address, FolderAddress):
         return InFolder(address)
-    from kvql_server.tools.continuous.in_s3 import InS3  # obstore is optional
+    from kvql_server.tools.continuous_backup.in_s3 import InS3  # obstore is optional
 
     return InS3(address)
 
@@ -94,7 +94,7 @@ class FarEnd:
         return far
 
     def _silent(self) -> Away:
-        return Away(f"{self.name} did not respond within {objects.LIMIT_S:g} seconds")
+        return Away(f"{self.name} did not respond within {storage_interface.LIMIT_S:g} seconds")
 
     def _start(self, call: Callable[[], T]) -> _Task[T]:
         def run() -> T:
@@ -110,8 +110,8 @@ class FarEnd:
     def _limited(self, call: Callable[[], T], size: int = 0) -> T:
         """Make a call that moves up to ``size`` bytes. Its progress is not visible, so a short call beside it shows
         whether the link is slow or dead."""
-        half_s = objects.LIMIT_S * _GRACE / 2
-        ends_s = time.monotonic() + half_s + size / objects.RATE_MIN
+        half_s = storage_interface.LIMIT_S * _GRACE / 2
+        ends_s = time.monotonic() + half_s + size / storage_interface.RATE_MIN
         task = self._start(call)
         while not task.done.wait(half_s):
             checked_s = time.monotonic()
@@ -142,7 +142,7 @@ class FarEnd:
                 self._has_answered |= isinstance(e, Busy)
                 spent_s = time.monotonic() - began_s
                 pause_s = next(pauses)
-                if pause_s is None or spent_s > objects.LIMIT_S:
+                if pause_s is None or spent_s > storage_interface.LIMIT_S:
                     # an address that has never answered is probably mistyped
                     if not (is_read and self._has_answered and spent_s < self._manner.patience_s):
                         raise
@@ -173,7 +173,7 @@ class FarEnd:
         """Return None if the object is missing. If it is still listed, give it a few seconds to return."""
         for pause_s in PAUSES_S:
             with suppress(StillListed):
-                return self._call(self._place.get, name, size=objects.TRANSFER_BYTES_MAX, is_read=True)
+                return self._call(self._place.get, name, size=storage_interface.TRANSFER_BYTES_MAX, is_read=True)
             time.sleep(pause_s)
         return None
 
@@ -181,7 +181,7 @@ class FarEnd:
         """Yield objects in the order of these names and sizes, and read the next ones meanwhile."""
         ahead: deque[tuple[_Task[bytes | None], int]] = deque()
         for name, size in wanted:
-            room = objects.TRANSFER_BYTES_MAX - size
+            room = storage_interface.TRANSFER_BYTES_MAX - size
             while ahead and (len(ahead) >= self._manner.readers or sum(taken for _, taken in ahead) > room):
                 yield ahead.popleft()[0].result()
             ahead.append((_Task(partial(self.get, name)), size))

@@ -8,11 +8,11 @@ import zlib
 import pytest
 from kvql_server.engines import base
 from kvql_server.system import backup_reports
-from kvql_server.tools.continuous import objects, sending
-from kvql_server.tools.continuous.errors import Away, Broken, Refused
+from kvql_server.tools.continuous_backup import sending, storage_interface
+from kvql_server.tools.continuous_backup.errors import Away, Broken, Refused
 from kvql_server.tools.store_copy.destinations import NoBackup
 
-from tests.server.tools.continuous.rig import KEY, Backup, connect, filled, flip, rows, run
+from tests.server.tools.continuous_backup.rig import KEY, Backup, connect, filled, flip, rows, run
 
 
 def test_only_what_the_backup_lacks_is_sent(con, data, backup, tmp_path, monkeypatch):
@@ -83,7 +83,7 @@ def test_a_frozen_far_end_holds_no_file_and_is_reported(con, data, backup, tmp_p
         con.execute("UPDATE t SET v = 'new'")
         con.execute("VACUUM")
         opened, names = len(os.listdir("/proc/self/fd")), os.listdir(data)
-        monkeypatch.setattr(objects, "LIMIT_S", 0.01)
+        monkeypatch.setattr(storage_interface, "LIMIT_S", 0.01)
         backup.far.around = lambda name, arguments, call: thawed.wait() and call()
         for _ in range(12):
             with pytest.raises(Away, match="did not respond"):
@@ -231,7 +231,7 @@ def test_a_second_writer_and_another_store_are_refused(con, data, backup, tmp_pa
 
 
 def test_of_two_writers_on_different_machines_only_one_goes_on(con, data, backup, tmp_path, monkeypatch):
-    monkeypatch.setattr("kvql_server.tools.continuous.marks.is_held", lambda path, identity: False)
+    monkeypatch.setattr("kvql_server.tools.continuous_backup.marker_files.is_held", lambda path, identity: False)
     with backup.writer(data) as writer:
         writer.send()
         backup.restore(tmp_path / "back")

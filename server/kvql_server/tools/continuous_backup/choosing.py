@@ -1,4 +1,4 @@
-"""Find the point of a backup from which a restore gets the state at a revision or a time."""
+"""Find the restore point that has the state at a given revision or time."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from kvql.values import from_micros, timestamp_text
 from kvql_server.system.clock import JUMP_US
-from kvql_server.tools.continuous.errors import Broken, Ended, NoPlace
-from kvql_server.tools.continuous.points import Point, Points, point_name
+from kvql_server.tools.continuous_backup.errors import Broken, Ended, NoPlace
+from kvql_server.tools.continuous_backup.points import Point, Points, point_name
 from kvql_server.tools.store_copy.destinations import NoBackup
 
 

@@ -1,15 +1,15 @@
 import pytest
-from kvql_server.tools.continuous import far_end, marks, signs
+from kvql_server.tools.continuous_backup import far_end, heartbeat, marker_files
 
-from tests.server.tools.continuous.rig import Backup, filled
+from tests.server.tools.continuous_backup.rig import Backup, filled
 
 
 @pytest.fixture(autouse=True)
 def _impatient(monkeypatch):
     monkeypatch.setattr(far_end, "PAUSES_S", (0, 0))
-    monkeypatch.setattr(marks, "LOCK_WAIT_S", 0)
+    monkeypatch.setattr(marker_files, "LOCK_WAIT_S", 0)
     monkeypatch.setattr(far_end, "PATIENT_PAUSE_S", 0)
-    monkeypatch.setattr(signs, "SILENCE_S", 0)
+    monkeypatch.setattr(heartbeat, "SILENCE_S", 0)
 
 
 @pytest.fixture

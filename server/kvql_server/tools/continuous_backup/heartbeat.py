@@ -1,4 +1,4 @@
-"""Write and read the sign of life of a backup's writer, and wait for its silence.
+"""Write and read the heartbeat (the *sign*) of a backup's writer, and wait for it to stop.
 
 An idle store adds no points, so without the sign it would look like a lost one.
 """
@@ -13,9 +13,9 @@ from typing import Final
 
 import msgspec
 
-from kvql_server.tools.continuous.errors import TAKE_OVER, Broken, Refused, Waiting
-from kvql_server.tools.continuous.objects import SIGNS, TEMPORARY
-from kvql_server.tools.continuous.points import Point, Points
+from kvql_server.tools.continuous_backup.errors import TAKE_OVER, Broken, Refused, Waiting
+from kvql_server.tools.continuous_backup.points import Point, Points
+from kvql_server.tools.continuous_backup.storage_interface import SIGNS, TEMPORARY
 
 EVERY_S = 15.0
 SILENCE_S = 60.0

@@ -8,10 +8,10 @@ import pytest
 from kvql_server.engines.base import Put, PutRun, Transaction
 from kvql_server.engines.disk import record
 from kvql_server.engines.hashtable.persistence.layers import LayerSaver
-from kvql_server.tools.continuous import rewinding
+from kvql_server.tools.continuous_backup import rewinding
 from kvql_server.tools.store_copy.destinations import NoBackup
 
-from tests.server.tools.continuous.rig import connect, rows, run
+from tests.server.tools.continuous_backup.rig import connect, rows, run
 from tests.stores.make import HERE
 
 

@@ -9,8 +9,8 @@ import threading
 from contextlib import contextmanager, suppress
 
 from kvql_server.system.backup_options import S3Address
-from kvql_server.tools.continuous.errors import Away
-from kvql_server.tools.continuous.in_s3 import InS3
+from kvql_server.tools.continuous_backup.errors import Away
+from kvql_server.tools.continuous_backup.in_s3 import InS3
 
 from tests import needs
 from tests.servers import wait_until

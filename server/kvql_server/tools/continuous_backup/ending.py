@@ -1,4 +1,5 @@
-"""End a follower after one more attempt: on SIGTERM or Ctrl-C, or when the server that started it has ended."""
+"""Stop ``backup --follow`` after one last attempt: on SIGTERM or Ctrl-C, or when the server that started it has
+exited."""
 
 from __future__ import annotations
 
@@ -10,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
 from kvql_server.serving.backup_process import END_S
-from kvql_server.tools.continuous.errors import Away
+from kvql_server.tools.continuous_backup.errors import Away
 
 
 class _TooLate(BaseException):

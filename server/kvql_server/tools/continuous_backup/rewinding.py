@@ -27,8 +27,8 @@ from kvql_server.engines.hashtable.history_archive.volume import Volume, read_by
 from kvql_server.engines.hashtable.lsm.file import Layer
 from kvql_server.system.clock import ManualClock, SystemClock
 from kvql_server.system.os_calls import native
-from kvql_server.tools.continuous.choosing import Choice
-from kvql_server.tools.continuous.points import Point
+from kvql_server.tools.continuous_backup.choosing import Choice
+from kvql_server.tools.continuous_backup.points import Point
 from kvql_server.tools.store_copy.destinations import NoBackup
 from kvql_server.tools.stored_pairs import Loaded
 

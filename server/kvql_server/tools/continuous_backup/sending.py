@@ -1,4 +1,4 @@
-"""Send what a backup lacks of a store: new files, the end of the log, and then a point.
+"""Upload what a backup lacks: new files, the end of the log, and then a restore point.
 
 Nothing is written to the local disk, and no file stays open between two attempts. So a far end that is away costs no
 space here.
@@ -22,12 +22,12 @@ from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.disk.record import SEGMENT_HEADER_BYTES
 from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.lsm.file import HEADER_BYTES, PIECE, Layer
-from kvql_server.tools.continuous import lines, log_ends, marks, signs
-from kvql_server.tools.continuous.admission import admit
-from kvql_server.tools.continuous.errors import TAKE_OVER, Away, Broken, NoPlace, Refused
-from kvql_server.tools.continuous.log_ends import LogEnd
-from kvql_server.tools.continuous.marks import Marks
-from kvql_server.tools.continuous.points import (
+from kvql_server.tools.continuous_backup import diverged_timelines, heartbeat, log_ends, marker_files
+from kvql_server.tools.continuous_backup.admission import admit
+from kvql_server.tools.continuous_backup.errors import TAKE_OVER, Away, Broken, NoPlace, Refused
+from kvql_server.tools.continuous_backup.log_ends import LogEnd
+from kvql_server.tools.continuous_backup.marker_files import Marks
+from kvql_server.tools.continuous_backup.points import (
     Contents,
     Piece,
     Point,
@@ -37,7 +37,7 @@ from kvql_server.tools.continuous.points import (
     encode_listing,
     point_name,
 )
-from kvql_server.tools.continuous.retention import KEEP_S
+from kvql_server.tools.continuous_backup.retention import KEEP_S
 from kvql_server.tools.store_copy.destinations import NoBackup, damaged_file
 from kvql_server.tools.store_copy.live_source import LostHistory, Source, open_all, read_history
 from kvql_server.tools.verify.check_history import without_files
@@ -91,7 +91,7 @@ class Sender:
         self._main_last: Point | None = None
         self._own = own
         self._keep_s = keep_s
-        self._origin = marks.restored(folder, store)
+        self._origin = marker_files.restored(folder, store)
         self._run = os.urandom(8).hex()
         self._next = 0
         """The number of the next point, or 0 if the far end must be asked."""
@@ -103,7 +103,7 @@ class Sender:
         self._has_failed = False
         self._failing_since = 0
         self._outage_s = -math.inf
-        self._silence: signs.Silence | None = None
+        self._silence: heartbeat.Silence | None = None
         self._publishing = threading.Lock()
         """Keeps ``show_life`` from taking a new point of this sender for that of another one."""
         self._unnamed: dict[str, int] = {}
@@ -175,11 +175,13 @@ class Sender:
         if self.replaced is None or self._main_last is None:
             return False
         self._main_last = self._last_readable(self._main, _numbers(self._main, self._main_last.number))
-        return lines.open_for(self._main_last, self._store) is None
+        return diverged_timelines.open_for(self._main_last, self._store) is None
 
     def _write_sign(self) -> None:
         now = time.time_ns() // 1000
-        signs.write(self.points, signs.Sign(self._store, self._own.lock_id, now, self.follows, self._failing_since))
+        heartbeat.write(
+            self.points, heartbeat.Sign(self._store, self._own.lock_id, now, self.follows, self._failing_since)
+        )
 
     # ── the state of the far end ──────────────────────────────────────────────────────────────────────────────
 
@@ -222,7 +224,7 @@ class Sender:
         self.device = self._main.far.prepare(self.device)
         numbers = _numbers(self._main, known)
         self._main_last = last = self._last_readable(self._main, numbers)
-        entry = None if self.forces else lines.open_for(last, self._store)
+        entry = None if self.forces else diverged_timelines.open_for(last, self._store)
         if entry != self.replaced or self.forces:
             self.replaced = entry
             self.newest = None
@@ -317,7 +319,7 @@ class Sender:
         if last is not None and last.run != self._run:
             admit(self.points.url, last, self._own, self._store, reach, self._origin, forces=self.forces)
             if not self.forces and (last.store, last.lock_id) != (self._store, self._own.lock_id):
-                self._silence = self._silence or signs.Silence(self.points, last, self._store, self._own.lock_id)
+                self._silence = self._silence or heartbeat.Silence(self.points, last, self._store, self._own.lock_id)
                 self._silence.check(self._outage_s)
         self._is_admitted = True
         if last is not None or self.replaced is not None or self.follows:
@@ -465,7 +467,7 @@ class Sender:
             lacks=tuple(filter(None, self._left_out.values())),
             listing=listing,
             appended=appended,
-            replaced=lines.replaced_after(last, self._store, look.began, forces=self.forces),
+            replaced=diverged_timelines.replaced_after(last, self._store, look.began, forces=self.forces),
         )
 
 
