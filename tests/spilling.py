@@ -10,7 +10,16 @@ from typing import Any
 import pytest
 from kvql_server.engines.hashtable.lsm import old_pairs, sorting
 from kvql_server.sql.planning import write_plans
-from kvql_server.transaction import batch_writes, batches, bulk_writes, guards, index_use, scratch, spilled, write_set
+from kvql_server.transaction import (
+    batch_writes,
+    bulk_writes,
+    index_use,
+    read_set,
+    scratch,
+    spilled,
+    spilled_batches,
+    write_set,
+)
 
 SERVER_PREFIX = ("env", f"PYTHONPATH={Path(__file__).parents[1]}", sys.executable, "-m", "tests.spilling")
 """For ``Server.prefix``: runs the server with the same small sizes."""
@@ -36,11 +45,11 @@ def spill_early(monkeypatch: pytest.MonkeyPatch, size: int) -> list[int]:
     monkeypatch.setattr(write_set, "DIRECT_WRITES", 8)
     monkeypatch.setattr(write_set, "AHEAD_WRITES", 10)
     monkeypatch.setattr(write_plans, "BULK_PAIRS", 20)
-    monkeypatch.setattr(guards, "DROPPED_READS", 10)
+    monkeypatch.setattr(read_set, "DROPPED_READS", 10)
     monkeypatch.setattr(scratch, "SCRATCH_KEYS", 20)
     monkeypatch.setattr(index_use, "UNBUILT_WRITES", 50)
     monkeypatch.setattr(spilled, "BATCH_KEYS", 50)
-    monkeypatch.setattr(batches, "BLOCK_KEYS", 7)
+    monkeypatch.setattr(spilled_batches, "BLOCK_KEYS", 7)
     monkeypatch.setattr(sorting, "RUN_TEXTS", 40)
     monkeypatch.setattr(sorting, "PAGE_TEXTS", 9)
     return revisions

@@ -11,7 +11,7 @@ from kvql_server.engines.base import Engine
 from kvql_server.executor import Pages, step
 from kvql_server.frontends.shared import text_statements
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.records import change
+from kvql_server.transaction.catalog_updates import change
 
 from kvql.errors import Error
 from kvql.result import Result

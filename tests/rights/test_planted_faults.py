@@ -73,7 +73,7 @@ FAULTS: Final = (
         "names[0], ADMIN", "names[0]", partial(generated, "write"),
     ),
     Fault(
-        "a commit does not look at grants", "transaction.guards", "Guards.pages",
+        "a commit does not look at grants", "transaction.read_set", "Guards.pages",
         "for (storage, key), revision in page",
         "for (storage, key), revision in page if storage != SYSTEM_NAMESPACE", commit,
     ),

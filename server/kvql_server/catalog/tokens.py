@@ -45,7 +45,7 @@ from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.system.clock import Clock, SystemClock
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.records import change
+from kvql_server.transaction.catalog_updates import change
 
 FEATURES: Final = (
     "repeat_text",

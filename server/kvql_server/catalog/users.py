@@ -24,7 +24,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model import validation
 from kvql_server.system import private_file
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.records import change
+from kvql_server.transaction.catalog_updates import change
 
 _EXAMPLE: Final = '{"username": "ann", "password": "PASSWORD", "perms": []}'
 _FIELDS: Final = {"username", "password", "perms"}

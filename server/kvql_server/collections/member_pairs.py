@@ -14,8 +14,8 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.engines.sizes import entries_bytes, run_bytes, value_bytes
 from kvql_server.request.running_request import Work
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.fast_path_transaction import ShortTransaction
 from kvql_server.transaction.key_pages import FEW_KEYS
-from kvql_server.transaction.short import ShortTransaction
 from kvql_server.transaction.write_set import has_none
 
 Placed = tuple[str, Any]

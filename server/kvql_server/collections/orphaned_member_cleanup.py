@@ -21,7 +21,7 @@ from kvql_server.engines.base import Entry, Put
 from kvql_server.model.validation import head_error, is_head
 from kvql_server.request.running_request import Work
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.head_watch import HeadWatch
+from kvql_server.transaction.collection_write_tracking import HeadWatch
 from kvql_server.transaction.key_pages import FEW_KEYS
 
 

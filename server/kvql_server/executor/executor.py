@@ -96,7 +96,7 @@ class Executor:
     @cached
     def fast_path(self) -> FastPath:
         """The fast path of a server."""
-        return FastPath(self, on_demand.direct.ServerReader)
+        return FastPath(self, on_demand.fast_path_reads.ServerReader)
 
     @cached
     def plan_cache(self) -> PlanCache:

@@ -66,7 +66,7 @@ if TYPE_CHECKING:
     from kvql_server.statements.write import sequences as sequences
     from kvql_server.statements.write.views import updatable_views as updatable_views
     from kvql_server.system import statement_totals as statement_totals
-    from kvql_server.transaction import direct as direct
+    from kvql_server.transaction import fast_path_reads as fast_path_reads
 
 PACKAGES: Final = {
     "orphaned_member_cleanup": "kvql_server.collections",
@@ -119,7 +119,7 @@ PACKAGES: Final = {
     "sequences": "kvql_server.statements.write",
     "updatable_views": "kvql_server.statements.write.views",
     "statement_totals": "kvql_server.system",
-    "direct": "kvql_server.transaction",
+    "fast_path_reads": "kvql_server.transaction",
 }
 
 

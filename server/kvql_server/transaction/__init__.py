@@ -35,9 +35,9 @@ from kvql_server.engines.row_layouts import Conversion
 from kvql_server.model.permitted_key_ranges import Range, Reach
 from kvql_server.transaction.committing import Commit, remove_file
 from kvql_server.transaction.conflicts import duplicate_error
-from kvql_server.transaction.guards import Guards
 from kvql_server.transaction.interfaces import Admit, Decided, SharedSnapshot, Work
-from kvql_server.transaction.names import Names
+from kvql_server.transaction.opened_namespaces import Names
+from kvql_server.transaction.read_set import Guards
 from kvql_server.transaction.reading import Reading
 from kvql_server.transaction.snapshots import Snapshots
 from kvql_server.transaction.statement_writes import DELETED, UPDATED, StatementWrites
@@ -46,8 +46,8 @@ from kvql_server.transaction.writing import Writing
 
 if TYPE_CHECKING:
     from kvql_server.engines.index_entries import Index
-    from kvql_server.transaction.checks import Checks
     from kvql_server.transaction.index_use import IndexUse
+    from kvql_server.transaction.pending_constraint_checks import Checks
     from kvql_server.transaction.read_digest import ReadDigest
     from kvql_server.transaction.sequence_jumps import PendingJump
 

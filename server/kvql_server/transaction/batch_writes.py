@@ -17,9 +17,9 @@ from kvql_server.engines.bulk import BulkEngine
 from kvql_server.engines.json_field_columns import changed_members
 from kvql_server.engines.pair_columns import PairColumns
 from kvql_server.engines.write_columns import WriteColumns
-from kvql_server.transaction.batches import Batch
 from kvql_server.transaction.interfaces import Work
 from kvql_server.transaction.sealed_parts import Piece, Sealing
+from kvql_server.transaction.spilled_batches import Batch
 from kvql_server.transaction.write_set import WriteSet
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any, Final, NoReturn, TypeVar
 
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Snapshot
-from kvql_server.transaction.direct import TooMany
+from kvql_server.transaction.fast_path_reads import TooMany
 
 T = TypeVar("T")
 _PAIRS_MAX: Final = 3

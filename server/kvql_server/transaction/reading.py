@@ -12,11 +12,11 @@ from kvql_server.engines.admin_interface import Figures
 from kvql_server.engines.base import Delete, Entry, Order, Page, PartialEntry, Put, PutNew, WholeEntry
 from kvql_server.engines.errors import FrameTooNew, NotLoaded, Unusual
 from kvql_server.model.permitted_key_ranges import Range
-from kvql_server.transaction.converted import converted
-from kvql_server.transaction.guards import Guards, Parent
 from kvql_server.transaction.interfaces import Decided, merge
 from kvql_server.transaction.key_pages import PAGE_BYTES, key_pages
-from kvql_server.transaction.names import Names
+from kvql_server.transaction.opened_namespaces import Names
+from kvql_server.transaction.read_set import Guards, Parent
+from kvql_server.transaction.schema_converting_snapshot import converted
 from kvql_server.transaction.snapshots import Snapshots
 from kvql_server.transaction.write_set import PAGE_WRITES, Mark, WriteSet, has_none
 

@@ -6,7 +6,7 @@ from collections.abc import Generator, MutableMapping
 from typing import TypeVar, cast
 
 from kvql_server.engines.base import Pause
-from kvql_server.transaction.steps import finished
+from kvql_server.transaction.cooperative_steps import finished
 from kvql_server.transaction.write_set import WriteSet
 
 V = TypeVar("V")

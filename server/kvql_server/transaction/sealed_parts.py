@@ -17,7 +17,7 @@ from kvql_server.engines import write_blocks
 from kvql_server.engines.base import PutNew
 from kvql_server.engines.bulk import Sealed, Sealer
 from kvql_server.engines.write_columns import WriteColumns
-from kvql_server.transaction.batches import Batch, Batches, Page
+from kvql_server.transaction.spilled_batches import Batch, Batches, Page
 
 if TYPE_CHECKING:
     from kvql_server.engines.pair_columns import PairColumns

@@ -7,8 +7,8 @@ from typing import Final
 
 from kvql_server.engines.base import Engine, Entry, Snapshot
 from kvql_server.engines.row_layouts import Conversion
-from kvql_server.transaction.converted import conversions_of, converted
 from kvql_server.transaction.interfaces import SharedSnapshot
+from kvql_server.transaction.schema_converting_snapshot import conversions_of, converted
 
 _MANY_KEYS: Final = 16
 

@@ -7,9 +7,9 @@ from copy import copy
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from kvql_server.transaction.batches import Batch, Batches, Page, merged, runs_of
+from kvql_server.transaction.cooperative_steps import finished
 from kvql_server.transaction.sealed_parts import WriteBatches
-from kvql_server.transaction.steps import finished
+from kvql_server.transaction.spilled_batches import Batch, Batches, Page, merged, runs_of
 
 if TYPE_CHECKING:
     from kvql_server.system.temporary import TemporaryFile

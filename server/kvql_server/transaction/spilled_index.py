@@ -10,8 +10,8 @@ from typing import Any
 from kvql_server.engines.base import Put
 from kvql_server.engines.index_entries import AFTER, PART, Definition, key_of, term_of
 from kvql_server.engines.sorted_texts import SortedTexts
-from kvql_server.transaction.batches import Batch, Batches
 from kvql_server.transaction.spilled import SpilledDict
+from kvql_server.transaction.spilled_batches import Batch, Batches
 from kvql_server.transaction.write_set import WriteSet
 
 _UNTIL = "\2"

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Any, Final
 
 from kvql_server.engines.base import Entry, Page, Snapshot
-from kvql_server.transaction import batches
+from kvql_server.transaction import spilled_batches
 
 _DENSE: Final = 16
 """A scan reads so many pairs from the layers in the time of one look-up."""
@@ -27,7 +27,7 @@ async def stored_entries(snapshot: Snapshot, storage: str, keys: Sequence[str]) 
 
 async def overlaid(
     stored: AsyncIterator[Page] | None,
-    own: Iterator[batches.Page],
+    own: Iterator[spilled_batches.Page],
     over: Callable[[Any, Entry | None], Entry | None],
     reverse: bool,
 ) -> AsyncIterator[Page]:

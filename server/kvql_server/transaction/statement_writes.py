@@ -12,7 +12,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Pause
 from kvql_server.model.permitted_key_ranges import Reach
 
 if TYPE_CHECKING:
-    from kvql_server.transaction.batches import Batch, Batches
+    from kvql_server.transaction.spilled_batches import Batch, Batches
 
 INSERTED, UPDATED, DELETED, UPSERTED, _UNDONE, _MOVED = range(6)
 _AFTER_PUT: Final = {DELETED: UPDATED, _UNDONE: INSERTED}

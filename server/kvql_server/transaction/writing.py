@@ -24,10 +24,10 @@ if TYPE_CHECKING:
     from kvql_server.engines.write_blocks import Blocks
     from kvql_server.engines.write_columns import WriteColumns
     from kvql_server.transaction.batch_writes import KnownWrites
-    from kvql_server.transaction.batches import Batch
-    from kvql_server.transaction.checks import Checks
-    from kvql_server.transaction.head_watch import HeadWatch
+    from kvql_server.transaction.collection_write_tracking import HeadWatch
+    from kvql_server.transaction.pending_constraint_checks import Checks
     from kvql_server.transaction.spilled import SpilledDict
+    from kvql_server.transaction.spilled_batches import Batch
 
 
 class Writing:
@@ -354,7 +354,7 @@ class Writing:
     def watch_heads(self, storage: str) -> HeadWatch:
         """Record the writes to a storage from now on, for ``collections.orphaned_member_cleanup``."""
         if storage not in self.head_watches:
-            from kvql_server.transaction.head_watch import HeadWatch
+            from kvql_server.transaction.collection_write_tracking import HeadWatch
 
             self.head_watches[storage] = HeadWatch()
         return self.head_watches[storage]
@@ -376,7 +376,7 @@ class Writing:
     @property
     def checks(self) -> Checks:
         if self._checks is None:
-            from kvql_server.transaction.checks import Checks
+            from kvql_server.transaction.pending_constraint_checks import Checks
 
             self._checks = Checks()
         return self._checks

@@ -11,7 +11,7 @@ import pytest
 from kvql_server.catalog.records import USER
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.records import change
+from kvql_server.transaction.catalog_updates import change
 
 from kvql.v1 import kvql_pb2 as pb
 from tests.server.here import Here, metadata_of

@@ -235,7 +235,7 @@ async def test_collections_follow_a_model(
     monkeypatch.setattr(expiring, "PAGE", 5)
     if store == "bulk":
         spill_early(monkeypatch, 1500)
-        monkeypatch.setattr("kvql_server.transaction.head_watch.TOUCHED_MAX", 1)
+        monkeypatch.setattr("kvql_server.transaction.collection_write_tracking.TOUCHED_MAX", 1)
     generator = Generator(seed * 100 + len(store), store, tmp_path / "store")
     await generator.open()
     try:

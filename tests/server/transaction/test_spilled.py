@@ -116,7 +116,7 @@ def play(stored, seed, rounds):
 @pytest.mark.parametrize("seed", range(enough(1, soak=4)))
 def test_random_transactions_in_a_program(tmp_path, monkeypatch, seed):
     commits = spill_early(monkeypatch, 5000)
-    monkeypatch.setattr("kvql_server.transaction.guards.READS_MAX", 100)
+    monkeypatch.setattr("kvql_server.transaction.read_set.READS_MAX", 100)
     with kvql.connect(tmp_path, autocommit=True) as con:
         play(con, seed, 6)
     assert len(commits) > 3
@@ -318,7 +318,7 @@ def test_a_commit_in_between_is_noticed(tmp_path, monkeypatch, reads_max, other,
     with kvql.connect(tmp_path, autocommit=True) as con, kvql.connect(tmp_path) as loader:
         con.executescript(SCHEMA)
         commits = spill_early(monkeypatch, 2000)
-        monkeypatch.setattr("kvql_server.transaction.guards.READS_MAX", reads_max)
+        monkeypatch.setattr("kvql_server.transaction.read_set.READS_MAX", reads_max)
         loader.execute("INSERT INTO orders (id, shop, ref) SELECT i, 1, 'r' || i FROM generate_series(300, 399) i")
         con.execute(other)
         ended = outcome(loader, "COMMIT")

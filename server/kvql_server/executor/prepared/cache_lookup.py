@@ -34,9 +34,9 @@ from kvql_server.statements.prepared.plan_cache import (
     fingerprint_of,
 )
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.converted import as_stored
-from kvql_server.transaction.direct import Reader, TransactionReader, reader_of
+from kvql_server.transaction.fast_path_reads import Reader, TransactionReader, reader_of
 from kvql_server.transaction.fetching import Fetched
+from kvql_server.transaction.schema_converting_snapshot import as_stored
 
 T = TypeVar("T")
 _MANY_HOLES: Final = 64

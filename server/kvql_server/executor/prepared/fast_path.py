@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from kvql_server.request.idempotency import Key
     from kvql_server.request.running_request import Freshness
     from kvql_server.statements.prepared.plan_cache import Statement
-    from kvql_server.transaction.direct import Reader
+    from kvql_server.transaction.fast_path_reads import Reader
 
 Committing = Coroutine[Any, Any, Result | None]
 """The commit of a write that has run. The caller must await it before anything else uses the store."""
@@ -244,7 +244,7 @@ class FastPath:
             return None
         if direct is None:
             return None
-        return (self._kind or on_demand.direct.Reader)(direct, LOCAL.name, self._executor.clock.statement_time)
+        return (self._kind or on_demand.fast_path_reads.Reader)(direct, LOCAL.name, self._executor.clock.statement_time)
 
     def enter(self, lane: Lane, user: str, now_s: float) -> Reader | None:
         """Return a reader for a client of a server, unless it has a transaction or a limit on its rate."""
@@ -266,7 +266,9 @@ class FastPath:
         if not read_lag.is_fresh(engine, freshness, read_lag.allowed_s(executor.catalog, lane, namespaces)):
             return None
         direct = engine.in_memory()
-        io = self._lagging = self._lagging or on_demand.direct.ServerReader(direct, user, executor.clock.statement_time)
+        io = self._lagging = self._lagging or on_demand.fast_path_reads.ServerReader(
+            direct, user, executor.clock.statement_time
+        )
         if (changed := direct.changed(SYSTEM_NAMESPACE)) != self.catalog_revision:
             io.epoch = object()
             self.catalog_revision = changed

@@ -29,8 +29,8 @@ from kvql_server.request.running_request import Work
 from kvql_server.request.session_state import Lane
 from kvql_server.statements.prepared import policy
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.direct import Reader, TransactionReader, reader_of
-from kvql_server.transaction.guards import Reads
+from kvql_server.transaction.fast_path_reads import Reader, TransactionReader, reader_of
+from kvql_server.transaction.read_set import Reads
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, UPSERTED, StatementWrites
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from kvql_server.catalog.records import NAMESPACE, Index, Namespace, decode_entr
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Snapshot
 from kvql_server.request.running_request import Work
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.guards import Reads
+from kvql_server.transaction.read_set import Reads
 
 Records = Mapping[str, Entry | None]
 """For READ COMMITTED: the records of the catalog as the transaction's writes have read them."""

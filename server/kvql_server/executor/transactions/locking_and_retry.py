@@ -66,8 +66,8 @@ from kvql_server.request.locks import AskedRows, Locker
 from kvql_server.request.running_request import Work
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import changed_error
-from kvql_server.transaction.guards import Parent, Reads
 from kvql_server.transaction.interfaces import SharedSnapshot
+from kvql_server.transaction.read_set import Parent, Reads
 from kvql_server.transaction.write_set import PAGE_WRITES, Mark
 
 if TYPE_CHECKING:

@@ -38,7 +38,7 @@ from kvql_server.sql.resolving import Resolver, with_public
 from kvql_server.sql.type_inference import Column, document_field_types
 from kvql_server.statements.read.described import describe
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.direct import Relied, state_of
+from kvql_server.transaction.fast_path_reads import Relied, state_of
 
 if TYPE_CHECKING:
     from kvql_server.frontends.postgres.session import Session

@@ -38,11 +38,11 @@ from kvql_server.statements.write.pair_validation import Admission
 from kvql_server.statements.write.put_decoding import DEFAULT_TTL
 from kvql_server.system.user_limits import Account
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.short import ShortTransaction
+from kvql_server.transaction.fast_path_transaction import ShortTransaction
 
 if TYPE_CHECKING:
     from kvql_server.frontends.redis.session import Session
-    from kvql_server.transaction.direct import Reader
+    from kvql_server.transaction.fast_path_reads import Reader
 
 TOGETHER_S: Final = 4 * TURN_S
 """The time, in seconds, after which no further command joins. A run of SETs computes about as long."""

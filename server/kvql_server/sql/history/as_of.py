@@ -43,8 +43,8 @@ from kvql_server.sql.history.primary_keys import with_primary_keys
 from kvql_server.sql.scans import pairs
 from kvql_server.sql.scans.pairs import Visible
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.converted import as_it_was, converted, converted_pages
 from kvql_server.transaction.interfaces import SharedSnapshot
+from kvql_server.transaction.schema_converting_snapshot import as_it_was, converted, converted_pages
 
 if TYPE_CHECKING:
     from kvql_server.engines.column_cache.frame import Frame, View

@@ -16,9 +16,9 @@ from kvql_server.sql.scans import indexed, pairs
 from kvql_server.sql.scans.index_choice import Lookup
 from kvql_server.sql.scans.pushdown import Pushed
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.converted import as_stored
 from kvql_server.transaction.interfaces import Decided
 from kvql_server.transaction.key_pages import FEW_KEYS
+from kvql_server.transaction.schema_converting_snapshot import as_stored
 
 if TYPE_CHECKING:
     from kvql.protocol.inputs import Input

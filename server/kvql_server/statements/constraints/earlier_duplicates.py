@@ -14,7 +14,7 @@ from kvql_server.catalog.records import NAMESPACE, Index, Namespace, decode_entr
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Snapshot
 from kvql_server.statements.constraints.row_lookup import Table, Turn
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.converted import as_it_was
+from kvql_server.transaction.schema_converting_snapshot import as_it_was
 
 
 async def readmit(

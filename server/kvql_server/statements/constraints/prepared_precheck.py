@@ -16,7 +16,7 @@ from kvql_server.engines.index_entries import Definition, entries_of, is_null
 from kvql_server.sql.scans.row_keys import key_of
 from kvql_server.statements.constraints.row_lookup import Row, Table, row_of, table_of
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.direct import Reader
+from kvql_server.transaction.fast_path_reads import Reader
 
 
 class Screen:

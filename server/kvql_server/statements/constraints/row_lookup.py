@@ -18,7 +18,7 @@ from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.ordering import json_python, narrow_decoder
 from kvql_server.sql.scans.row_keys import keys_of
 from kvql_server.transaction import Transaction, scratch
-from kvql_server.transaction.guards import Parent
+from kvql_server.transaction.read_set import Parent
 
 Turn: TypeAlias = Callable[[], Awaitable[None]]
 Row: TypeAlias = dict[str, Any]

@@ -19,7 +19,7 @@ from kvql_server.statements.diff.definitions import Named, Redefinition
 from kvql_server.statements.diff.pairs import Span, States
 from kvql_server.statements.show_history import history_visibility
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.converted import as_it_was
+from kvql_server.transaction.schema_converting_snapshot import as_it_was
 
 
 def has_same_columns(record: Namespace, after: int, until: int) -> bool:

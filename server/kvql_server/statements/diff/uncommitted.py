@@ -18,9 +18,9 @@ from kvql_server.statements.diff import definitions
 from kvql_server.statements.diff.definitions import Named, Redefinition
 from kvql_server.statements.diff.pairs import States
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.converted import as_stored, converted
 from kvql_server.transaction.interfaces import Decided
-from kvql_server.transaction.names import Names
+from kvql_server.transaction.opened_namespaces import Names
+from kvql_server.transaction.schema_converting_snapshot import as_stored, converted
 from kvql_server.transaction.write_set import Own, in_memory
 
 

@@ -20,7 +20,7 @@ from kvql_server.statements.prepared.codegen import Code, need
 from kvql_server.statements.write.pair_validation import Admission
 from kvql_server.statements.write.put_decoding import COUNTED_AS, DEFAULT_TTL, PUT, UPDATE, UPSERT, names_columns
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.direct import Reader
+from kvql_server.transaction.fast_path_reads import Reader
 from kvql_server.transaction.read_digest import EXISTENCE, VALUE
 
 KEYS_MAX: Final = 16

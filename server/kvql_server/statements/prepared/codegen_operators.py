@@ -56,7 +56,7 @@ from kvql_server.sql.scans import index_choice, indexed
 from kvql_server.sql.scans.index_choice import Lookup
 from kvql_server.sql.scans.row_keys import key_of
 from kvql_server.statements.prepared.codegen import Code, need
-from kvql_server.transaction.direct import Pairs, Reader, TooMany
+from kvql_server.transaction.fast_path_reads import Pairs, Reader, TooMany
 
 _SEARCHED_MAX: Final = 128
 _AFTER_ALL: Final = ((AFTER_NULL, None),)

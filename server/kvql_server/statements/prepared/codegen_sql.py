@@ -45,7 +45,7 @@ from kvql_server.statements.write.put_values import lines_of, value_code
 from kvql_server.statements.write.returning import Returning
 from kvql_server.statements.write.updates.assignments import Assignments
 from kvql_server.statements.write.updates.update_delete import Change
-from kvql_server.transaction.direct import Reader
+from kvql_server.transaction.fast_path_reads import Reader
 
 _ROW_BYTES_MAX: Final = 16_384
 _RETURNED_BYTES_MAX: Final = 65_536

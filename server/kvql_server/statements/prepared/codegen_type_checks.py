@@ -11,7 +11,7 @@ from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.surprises import OPPOSITE, Comparison, conflict, kind_of, kinds_in
 from kvql_server.sql.scans import index_type_mismatches
 from kvql_server.sql.scans.index_choice import Lookup
-from kvql_server.transaction.direct import Reader
+from kvql_server.transaction.fast_path_reads import Reader
 
 
 class IndexCheck:

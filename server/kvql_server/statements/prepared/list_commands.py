@@ -15,8 +15,8 @@ from kvql_server.request.context import Call
 from kvql_server.sql.context import sql_context
 from kvql_server.statements.write.pair_validation import stored
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.direct import Reader
-from kvql_server.transaction.short import ShortTransaction
+from kvql_server.transaction.fast_path_reads import Reader
+from kvql_server.transaction.fast_path_transaction import ShortTransaction
 
 
 class Queues:

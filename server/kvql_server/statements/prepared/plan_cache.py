@@ -39,7 +39,7 @@ from kvql_server.request.session_state import Lane
 from kvql_server.sql.context import sql_context
 from kvql_server.statements.prepared import policy
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.direct import Opened, Reader, Relied, TooMany, state_of
+from kvql_server.transaction.fast_path_reads import Opened, Reader, Relied, TooMany, state_of
 from kvql_server.transaction.reading import Reading
 
 if TYPE_CHECKING:

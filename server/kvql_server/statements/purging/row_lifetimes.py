@@ -20,7 +20,7 @@ from kvql_server.request.context import Call
 from kvql_server.sql.expressions.access_path import Path, point
 from kvql_server.sql.history import row_facts
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.converted import as_stored
+from kvql_server.transaction.schema_converting_snapshot import as_stored
 
 NOW: Final = 2**62
 """The end of a state that was the present one when the statement began."""

@@ -15,7 +15,7 @@ from kvql_server.engines.base import Change, Commit, Page, Snapshot
 from kvql_server.engines.row_layouts import Conversion
 from kvql_server.request.context import Call
 from kvql_server.statements.watching.events import EVER, CommitChange
-from kvql_server.transaction.converted import as_it_was
+from kvql_server.transaction.schema_converting_snapshot import as_it_was
 
 
 def first_after(record: Namespace, revision: int) -> ColumnChange | None:

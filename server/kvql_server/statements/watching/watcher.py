@@ -40,7 +40,7 @@ from kvql_server.statements.watching.commit_parts import CommitParts
 from kvql_server.statements.watching.positions import Progress, Start, View
 from kvql_server.statements.watching.running_watches import Batch, may_rest, watches_of
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.converted import as_it_was
+from kvql_server.transaction.schema_converting_snapshot import as_it_was
 
 CHECK_S: Final = 1.0
 """The time between two checks of the user's rights while a watch has no events to send, in seconds."""

@@ -37,9 +37,9 @@ from kvql_server.statements import format_compatibility
 from kvql_server.statements.constraints.row_lookup import Table, table_of
 from kvql_server.system.user_limits import irreversible
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.catalog_updates import change
 from kvql_server.transaction.conflicts import changed_error
-from kvql_server.transaction.direct import Reader
-from kvql_server.transaction.records import change
+from kvql_server.transaction.fast_path_reads import Reader
 from kvql_server.transaction.sequence_jumps import PendingJump, Skipped, claim, read_skipped, read_value, write_skipped
 
 

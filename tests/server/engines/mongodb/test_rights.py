@@ -10,7 +10,7 @@ from kvql_server.catalog import users
 from kvql_server.catalog.records import User
 from kvql_server.engines import mongodb as package
 from kvql_server.system.clock import SystemClock
-from kvql_server.transaction.records import change
+from kvql_server.transaction.catalog_updates import change
 
 from tests.repetitions import IN_SOAK
 from tests.rights.examples import GIVEN, STATES

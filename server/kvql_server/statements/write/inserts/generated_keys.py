@@ -12,8 +12,8 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Unchanged
 from kvql_server.model.permitted_key_ranges import denied
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.catalog_updates import change
 from kvql_server.transaction.conflicts import conflict_error
-from kvql_server.transaction.records import change
 
 GENERATED_DIGITS: Final = 12
 

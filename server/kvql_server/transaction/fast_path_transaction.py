@@ -10,7 +10,7 @@ from kvql_server.engines.base import Delete, Entry, Put
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.sizes import value_bytes
 from kvql_server.model import commit_statement_format, write_metadata
-from kvql_server.transaction.head_watch import HeadWatch
+from kvql_server.transaction.collection_write_tracking import HeadWatch
 from kvql_server.transaction.write_set import for_writes
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""Show a snapshot whose tables have the columns of its revision, whichever layout their stored rows have."""
+"""Wrap a snapshot so that its rows have the columns of its revision, whichever layout they were stored in."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-"""Record the writes that may have met the head of a collection. ``collections.orphaned_member_cleanup`` looks at
-them."""
+"""Record the writes that may have replaced or deleted a collection's head. ``collections.orphaned_member_cleanup``
+looks at them."""
 
 from __future__ import annotations
 

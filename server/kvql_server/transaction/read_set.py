@@ -1,4 +1,4 @@
-"""Record everything on which a transaction relies, and turn it into the guards of its commit.
+"""Record a transaction's read set, and turn it into the conditions (*guards*) of its commit.
 
 A transaction relies on single keys, on ranges of keys, on ranges of an index, and on the parents of foreign keys. For
 example, ``UPDATE t SET n = n + 1 WHERE id = 7`` reads one row at revision 40. Its commit then has the guard
@@ -25,7 +25,7 @@ from kvql_server.engines.base import (
     RangeUnchanged,
     Unchanged,
 )
-from kvql_server.transaction.names import Names
+from kvql_server.transaction.opened_namespaces import Names
 from kvql_server.transaction.snapshots import Snapshots
 from kvql_server.transaction.write_set import PAGE_WRITES
 

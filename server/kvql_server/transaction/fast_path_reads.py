@@ -1,4 +1,4 @@
-"""Give a prepared statement its pairs: those of the newest revision, or those that a transaction sees.
+"""Read pairs for a prepared statement on the fast path, from the newest revision or as a transaction sees them.
 
 All methods raise ``Unusual`` if the executor must carry the statement out. They take the name under which the engine
 keeps a namespace, its *storage*.
@@ -19,7 +19,7 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import Definition, Found, Search, key_of
 from kvql_server.engines.row_layouts import Conversion
 from kvql_server.model.permitted_key_ranges import Reach
-from kvql_server.transaction.guards import Parent
+from kvql_server.transaction.read_set import Parent
 
 if TYPE_CHECKING:
     from kvql_server.engines.direct_reads import Direct
