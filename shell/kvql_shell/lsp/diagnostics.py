@@ -13,11 +13,11 @@ from lsprotocol import types
 from kvql.errors import Error
 from kvql.parser.scripts import extent
 from kvql.scripts.reading import Text
-from kvql_shell.checking import migrations
-from kvql_shell.checking.rehearsal import Descriptions
-from kvql_shell.checking.schema import Schema
-from kvql_shell.checking.script import ERRORS_MAX, Checker, Mistake
 from kvql_shell.lsp.document import Document
+from kvql_shell.script_check import migrations
+from kvql_shell.script_check.dry_run import Descriptions
+from kvql_shell.script_check.schema import Schema
+from kvql_shell.script_check.script import ERRORS_MAX, Checker, Mistake
 
 _CHUNK: Final = 4096
 

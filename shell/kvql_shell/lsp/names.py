@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kvql_shell.checking.rehearsal import Descriptions
 from kvql_shell.prompt.completion import Names
 from kvql_shell.prompt.fields import Field, fields
 from kvql_shell.prompt.joins import Link, links_in
+from kvql_shell.script_check.dry_run import Descriptions
 
 
 class ScriptNames:

@@ -15,12 +15,12 @@ from pygls.uris import to_fs_path
 
 import kvql
 from kvql.errors import Error
-from kvql_shell.checking.rehearsal import Descriptions
-from kvql_shell.checking.schema import Schema
 from kvql_shell.lsp import diagnostics, features
 from kvql_shell.lsp.document import Document
 from kvql_shell.lsp.names import ScriptNames
 from kvql_shell.prompt.names import ServerNames
+from kvql_shell.script_check.dry_run import Descriptions
+from kvql_shell.script_check.schema import Schema
 from kvql_shell.session import Access
 from kvql_shell.subcommands.tools import schema_of
 

@@ -21,9 +21,9 @@ from kvql_shell.session import Access
 
 if TYPE_CHECKING:
     from kvql.scripts.reading import Text
-    from kvql_shell.checking.migrations import Series
-    from kvql_shell.checking.schema import Schema
-    from kvql_shell.checking.script import Mistake
+    from kvql_shell.script_check.migrations import Series
+    from kvql_shell.script_check.schema import Schema
+    from kvql_shell.script_check.script import Mistake
 
 _SUFFIXES: Final = (".kvql", ".sql")
 
@@ -53,7 +53,7 @@ def _below(folder: str) -> list[str]:
 
 
 def schema_of(access: Access, records_table: str) -> Schema:
-    from kvql_shell.checking import schema
+    from kvql_shell.script_check import schema
 
     with closing(access.connect()) as client:
         return schema.read(client, records_table)
@@ -64,8 +64,8 @@ def check(names: Sequence[str], output: Output, schema: Schema | None, *, alone:
 
     Unless they are checked ``alone``, numbered scripts follow the earlier ones of their folders.
     """
-    from kvql_shell.checking import migrations
-    from kvql_shell.checking.script import Checker
+    from kvql_shell.script_check import migrations
+    from kvql_shell.script_check.script import Checker
 
     report = _Report(output)
     numbered: dict[str, list[str]] = {}
@@ -108,7 +108,7 @@ class _Report:
         self.reported: set[tuple[str, int, object, str]] = set()
 
     def add(self, mistakes: Iterator[Mistake], text: Text) -> None:
-        from kvql_shell.checking.script import ERRORS_MAX
+        from kvql_shell.script_check.script import ERRORS_MAX
 
         for count, (error, where, start, position) in enumerate(mistakes):
             if count >= ERRORS_MAX:

@@ -7,11 +7,11 @@ from collections.abc import Callable
 from contextlib import closing
 
 import pytest
-from kvql_shell.checking.script import Checker
 from kvql_shell.commands.dispatch import Shell
 from kvql_shell.config import Target
 from kvql_shell.display.output import Output
 from kvql_shell.render import Format, Style
+from kvql_shell.script_check.script import Checker
 from kvql_shell.session import Access, Session
 
 import kvql

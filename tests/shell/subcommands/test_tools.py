@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from kvql_server.sql.expressions.library import functions
-from kvql_shell.checking import calls
+from kvql_shell.script_check import calls
 
 from kvql.parser import parse_script
 

@@ -7,9 +7,9 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from kvql_shell.checking import schema
-from kvql_shell.checking.schema import Schema
-from kvql_shell.checking.script import Checker
+from kvql_shell.script_check import schema
+from kvql_shell.script_check.schema import Schema
+from kvql_shell.script_check.script import Checker
 
 from kvql.client import connect
 from kvql.parser import parse

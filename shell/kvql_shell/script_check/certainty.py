@@ -1,4 +1,4 @@
-"""Decide whether an error of the empty store would also occur in the real one, whatever that contains."""
+"""Decide whether an error from the empty trial store would also occur in the real store, whatever its contents."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from kvql import ast, errors
 from kvql.errors import Error
 from kvql.node import Node, found
 from kvql.v1 import kvql_pb2 as pb
-from kvql_shell.checking.mentions import has_row_type
+from kvql_shell.script_check.mentions import has_row_type
 
 _OF_STATEMENTS: Final = ("42", "22", "0A", "2B", "3F", errors.NOT_NULL, errors.CHECK_VIOLATION)
 """The codes and classes of errors that depend neither on other rows, nor on limits or the session."""

@@ -18,14 +18,14 @@ from kvql.language.dialects import KVQL, Dialect
 from kvql.language.full_names import schema_of
 from kvql.language.names import sql_table
 from kvql.node import Node, changed, found
-from kvql_shell.checking import mentions, queries
-from kvql_shell.checking.certainty import breaks_options, is_certain
-from kvql_shell.checking.queries import STAND_IN
+from kvql_shell.script_check import mentions, query_rewriting
+from kvql_shell.script_check.certainty import breaks_options, is_certain
+from kvql_shell.script_check.query_rewriting import STAND_IN
 
 if TYPE_CHECKING:
     from kvql.client import Client
     from kvql.parser.bulk_put_parser import Columns
-    from kvql_shell.checking.schema import Schema
+    from kvql_shell.script_check.schema import Schema
 
 Descriptions: TypeAlias = dict[str, list[tuple[Any, ...]]]
 """The rows of DESCRIBE for some tables."""
@@ -101,13 +101,13 @@ class Rehearsal:
         if isinstance(inner, ast.Import):
             self._follow_import(inner.namespace or self._in_use(used))
             return
-        keyed = queries.with_written_keys(statement)
-        statement = queries.query_in(statement)
+        keyed = query_rewriting.with_written_keys(statement)
+        statement = query_rewriting.query_in(statement)
         nodes = found(statement, Node)
         if any(isinstance(node, ast.File) for node in nodes):
-            statement = queries.without_files(statement)
+            statement = query_rewriting.without_files(statement)
         has_parameters = any(isinstance(node, ast.Param) for node in nodes)
-        statement = queries.with_values(statement, dialect)
+        statement = query_rewriting.with_values(statement, dialect)
         match statement:
             case ast.Begin() | ast.Commit() | ast.Rollback():
                 self._follow_transaction(statement)
@@ -182,7 +182,7 @@ class Rehearsal:
 
     def _check_keys(self, statement: ast.Statement, dialect: Dialect, name: ast.Name) -> None:
         if self._knows_options(name):
-            error = self._error_in(name, queries.with_values(statement, dialect), dialect)
+            error = self._error_in(name, query_rewriting.with_values(statement, dialect), dialect)
             if error is not None and breaks_options(error, found(statement, Node)):
                 if error.hint and self._level(name) is _Known.NOTHING:  # only its stand-in exists
                     altering = f"ALTER NAMESPACE {sql_table(name.text)} SET"
@@ -205,18 +205,18 @@ class Rehearsal:
 
     def _plan(self, statement: ast.Statement, dialect: Dialect, *, knows_values: bool) -> None:
         nodes = found(statement, Node)
-        if queries.harmless(statement, nodes) is None:
+        if query_rewriting.harmless(statement, nodes) is None:
             return
         self._open()
         names = mentions.tables(statement, nodes)
         self._stand_in(names)
         planned = self._with_inserted_columns(statement)
-        harmless = queries.harmless(planned, found(planned, Node) if planned is not statement else nodes)
+        harmless = query_rewriting.harmless(planned, found(planned, Node) if planned is not statement else nodes)
         assert harmless is not None
         try:
             self._run(harmless, dialect)
         except Error as e:
-            self._judge(e, nodes, names, knows_values=knows_values and not queries.depends_on_rows(nodes))
+            self._judge(e, nodes, names, knows_values=knows_values and not query_rewriting.depends_on_rows(nodes))
             if (hidden := self._behind_ambiguity(harmless, e, dialect)) is not None:
                 self._judge(hidden, nodes, names, knows_values=False)
         for node in nodes:
@@ -228,7 +228,7 @@ class Rehearsal:
         for _ in range(_AMBIGUOUS_MAX):
             if error.sqlstate != errors.AMBIGUOUS_COLUMN:
                 return error if error.sqlstate in (errors.GROUPING, errors.WINDOWING) else None
-            statement = queries.with_qualified(statement, error.span)
+            statement = query_rewriting.with_qualified(statement, error.span)
             try:
                 self._run(statement, dialect)
             except Error as e:

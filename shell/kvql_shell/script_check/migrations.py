@@ -13,10 +13,10 @@ from kvql.errors import Error
 from kvql.migrations import scripts
 from kvql.migrations.scripts import Migration
 from kvql.scripts.reading import Text
-from kvql_shell.checking.script import ERRORS_MAX, Checker, Mistake
+from kvql_shell.script_check.script import ERRORS_MAX, Checker, Mistake
 
 if TYPE_CHECKING:
-    from kvql_shell.checking.schema import Schema
+    from kvql_shell.script_check.schema import Schema
 
 _DUPLICATES: Final = (errors.DUPLICATE_NAMESPACE, errors.DUPLICATE_INDEX, errors.DUPLICATE_USER)
 """The codes for an object of any kind that exists already."""

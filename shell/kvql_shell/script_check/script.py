@@ -15,12 +15,12 @@ from kvql.parser import Parsed, parse
 from kvql.parser.scripts import Rows
 from kvql.scripts.reading import DEPTH_MAX, Text, open_file
 from kvql.span import Position
-from kvql_shell.checking import calls
-from kvql_shell.checking.rehearsal import Descriptions, Rehearsal
+from kvql_shell.script_check import calls
+from kvql_shell.script_check.dry_run import Descriptions, Rehearsal
 
 if TYPE_CHECKING:
     from kvql.parser.bulk_put_parser import Columns
-    from kvql_shell.checking.schema import Schema
+    from kvql_shell.script_check.schema import Schema
 
 ERRORS_MAX: Final = 1000
 """The number of errors after which the rest of a script is left unchecked."""
