@@ -22,10 +22,10 @@ from kvql.language.names import nearest
 from kvql.support.redaction import redact
 from kvql_shell import exits
 from kvql_shell.arguments import format_named
-from kvql_shell.commands import entries, paths, programs
-from kvql_shell.commands.endings import Endings
+from kvql_shell.commands import input_splitting, paths, programs
 from kvql_shell.commands.repeat import repeat
 from kvql_shell.commands.session_log import LoggedStatement, LoggingRunner, SessionLog
+from kvql_shell.commands.statement_termination import Endings
 from kvql_shell.commands.undo_list import UndoList
 from kvql_shell.display.output import Output
 from kvql_shell.display.progress import Progress
@@ -107,11 +107,11 @@ class Shell:
             "\\edit": self._edit_value,
             "\\i": self._include,
             "\\o": self._redirect,
-            entries.WATCH: self._repeat,
+            input_splitting.WATCH: self._repeat,
             "\\format": self._format,
             "\\last": self._last,
             "\\save": self._save,
-            **dict.fromkeys(entries.UNDO, self._undo_last),
+            **dict.fromkeys(input_splitting.UNDO, self._undo_last),
             "\\x": self._expanded,
             "\\timing": self._toggle_timing,
             "\\multiline": self._toggle_multi_line,
@@ -160,7 +160,7 @@ class Shell:
     def is_ready(self, text: str) -> bool:
         """Return whether the Enter key runs ``text``: it ends with a command, or with a complete statement that need
         not wait for its ``;``."""
-        statements = entries.last_statements(text)
+        statements = input_splitting.last_statements(text)
         if statements and not parser.is_complete(statements):
             return is_command(statements)
         return not statements or not self.endings.reason_to_wait(statements)
@@ -175,7 +175,7 @@ class Shell:
         pasted, self.pasted = self.pasted, ""
         self._has_failed = False
         self.habits.begin_entry()
-        for part in entries.parts(text):
+        for part in input_splitting.parts(text):
             if self._has_failed:
                 self.output.info("the rest of the input was not run")
             if self._has_failed or self.left:
@@ -192,14 +192,14 @@ class Shell:
 
     def _with_command(self, statements: str, command: str, pasted: str) -> None:
         """Run statements that have a command behind them."""
-        word = entries.first_word(command)
+        word = input_splitting.first_word(command)
         if word == programs.PIPE:
             self._entry = f"{statements} {command}"
             self._pipe(statements, command.removeprefix(programs.PIPE).strip(), pasted=programs.PIPE in pasted)
-        elif word == entries.WATCH:
+        elif word == input_splitting.WATCH:
             self._entry = statements
             self._command(command.rstrip("; "))
-        elif word in entries.VERTICAL:
+        elif word in input_splitting.VERTICAL:
             self._entry = statements
             self.execute(statements, replace(self._file or self.output, form=Format.VERTICAL))
         elif word in self._commands:
@@ -390,18 +390,18 @@ class Shell:
         self.say(f"format: {self.output.form}")
 
     def _describe(self, argument: str) -> None:
-        from kvql_shell.commands import contents, tables
+        from kvql_shell.commands import contents, describe_table
 
         if not argument:
             contents.show(self.session.client, self.output)
             return
-        name = tables.name_in(argument)
+        name = describe_table.name_in(argument)
         if name is None or self._file or self.output.form not in PEOPLE:
             self.execute(f"DESCRIBE {argument}", is_logged=False)
             return
         statement = ast.Describe(name, as_declared=True)
         result = self.session.client.run(statement)
-        description = tables.Description(name.text, list(result.rows))
+        description = describe_table.Description(name.text, list(result.rows))
         if description.has_columns:
             self._page(description.text(self.output.style, self._text_columns()))
         else:  # the sample of the pairs says most about documents
@@ -409,7 +409,7 @@ class Shell:
             self.output.result(statement, result)
 
     def _indexes(self, argument: str) -> None:
-        from kvql_shell.commands.tables import indexes_query
+        from kvql_shell.commands.describe_table import indexes_query
 
         self.execute(indexes_query(_table(argument, "\\di")), is_logged=False)
 
@@ -509,7 +509,7 @@ class Shell:
 
 def _table(argument: str, command: str) -> ast.Name | None:
     """Return the name that follows a command, or None if it has no name."""
-    from kvql_shell.commands.tables import name_in
+    from kvql_shell.commands.describe_table import name_in
 
     name = name_in(argument)
     if argument and name is None:

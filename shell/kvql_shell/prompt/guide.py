@@ -15,8 +15,8 @@ from prompt_toolkit.utils import get_cwidth
 
 from kvql import parser
 from kvql.language.manual import forms
-from kvql_shell.commands import entries
-from kvql_shell.commands.endings import Endings
+from kvql_shell.commands import input_splitting
+from kvql_shell.commands.statement_termination import Endings
 
 TAB_WIDTH: Final = 4
 _PREFIXES: Final = (["EXPLAIN"], ["ANALYZE"], ["DRY", "RUN"])
@@ -41,7 +41,7 @@ class MissingEnd(Processor):
 
     def _missing(self, text: str) -> str:
         """Return what an entry waits for after Enter, or an empty string."""
-        statements = entries.last_statements(text)
+        statements = input_splitting.last_statements(text)
         if mark := parser.open_quote(statements):
             return f"waiting for the closing {mark}"
         return self._endings.reason_to_wait(statements)

@@ -15,7 +15,7 @@ from prompt_toolkit.lexers import Lexer
 from prompt_toolkit.styles import Style
 
 from kvql import parser
-from kvql_shell.commands import entries
+from kvql_shell.commands import input_splitting
 
 STYLE: Final = Style.from_dict(
     {
@@ -51,7 +51,7 @@ def _lines(text: str) -> list[StyleAndTextTuples]:
     if not text:
         return lines
     at = 0
-    for part in entries.parts(text):
+    for part in input_splitting.parts(text):
         for token in parser.tokens(part.statements):
             start, end = part.start + token.start, part.start + token.end
             _append(lines, "", text[at:start])

@@ -28,7 +28,7 @@ from prompt_toolkit.keys import Keys
 from prompt_toolkit.search import accept_search
 
 from kvql import parser
-from kvql_shell.commands import entries
+from kvql_shell.commands import input_splitting
 from kvql_shell.commands.dispatch import Shell
 from kvql_shell.prompt.late_completion import POLL_S
 from kvql_shell.scripts.questions import lacks_end
@@ -88,7 +88,7 @@ def _add_enter(keys: KeyBindings, shell: Shell) -> None:
         buffer = event.current_buffer
         if shift_selection_mode():
             buffer.cut_selection()
-        if parser.is_complete(entries.last_statements(buffer.document.text_before_cursor + text)):
+        if parser.is_complete(input_splitting.last_statements(buffer.document.text_before_cursor + text)):
             text = text.rstrip("\n") or text
         buffer.insert_text(text, fire_event=False)
 
@@ -97,7 +97,7 @@ def _add_enter(keys: KeyBindings, shell: Shell) -> None:
     def _(event: KeyPressEvent) -> None:
         """Run the entry even if it is incomplete. This shows the syntax error."""
         buffer = event.current_buffer
-        if lacks_end(entries.last_statements(buffer.text)):
+        if lacks_end(input_splitting.last_statements(buffer.text)):
             _break_line(event, at_end_of_line=vi_navigation_mode())
         else:
             buffer.validate_and_handle()

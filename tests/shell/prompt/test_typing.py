@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 import pytest
-from kvql_shell.commands import entries
+from kvql_shell.commands import input_splitting
 
 from kvql.parser import read_statements
 from tests.shell.scripts.test_overwriting import Prompt, prompt
@@ -58,7 +58,7 @@ def test_typed_scripts(prompt: Prompt, line_end: str) -> None:
             lines.append(line)
             entry = "\n".join(lines) + line_end
             if prompt.shell.is_ready(entry):
-                parts = list(entries.parts(entry))
+                parts = list(input_splitting.parts(entry))
                 assert not any(part.command for part in parts), text
                 typed += [one for part in parts for one in statements(part.statements)]
                 lines.clear()

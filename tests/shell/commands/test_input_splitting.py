@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from kvql_shell import config
-from kvql_shell.commands.entries import parts
+from kvql_shell.commands.input_splitting import parts
 
 from tests.shell.scripts.test_overwriting import Prompt, prompt
 

@@ -1,4 +1,4 @@
-"""Split an entry at the prompt into its statements and its commands. A pasted text can have several of each."""
+"""Split the input at the prompt into statements and shell commands. A pasted text can have several of each."""
 
 from __future__ import annotations
 
