@@ -144,7 +144,7 @@ class Output:
             declared = [column.declared for column in result.columns]
             rows, foot = watch(result.rows), footer(statement)
             if self.form is Format.KVQL:
-                from kvql_shell.display.summaries import until_summary
+                from kvql_shell.display.collection_export_guard import until_summary
 
                 rows = until_summary(rows, result)
             if self.kept_by is not None:

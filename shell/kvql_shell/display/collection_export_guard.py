@@ -1,4 +1,5 @@
-"""Keep the summaries of collections out of the format kvql, whose reader would store them as documents."""
+"""Keep the summaries of collections out of the ``kvql`` output format, because importing them would store them as
+documents."""
 
 from __future__ import annotations
 
