@@ -6,8 +6,8 @@ import re
 from contextlib import closing
 
 import pytest
-from kvql_shell.formatting.script import reformat
 from kvql_shell.script_check.script import Checker
+from kvql_shell.script_format.script import reformat
 
 import kvql
 from kvql.parser import parse_script

@@ -23,7 +23,7 @@ from kvql.printer import unparse
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.sql_types import SERIALS
-from kvql_shell.formatting.script import reformat
+from kvql_shell.script_format.script import reformat
 
 _MAIN: Final = ast.Name("main")
 """An empty store may have this namespace already, for example after ``kvql.open``."""

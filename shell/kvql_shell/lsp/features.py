@@ -10,12 +10,12 @@ from kvql import parser
 from kvql.errors import Error
 from kvql.language import manual
 from kvql.parser.scripts import extent
-from kvql_shell.formatting.script import reformat
 from kvql_shell.lsp.document import Document
 from kvql_shell.prompt import completion
 from kvql_shell.prompt.completion import Names
 from kvql_shell.prompt.fields import outer_fields
 from kvql_shell.prompt.scope import scope_at
+from kvql_shell.script_format.script import reformat
 
 _COLOURS: Final = {
     "keyword": "keyword",

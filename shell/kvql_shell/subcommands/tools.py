@@ -125,7 +125,7 @@ class _Report:
 
 def fmt(name: str, output: Output, *, write: bool, only_check: bool) -> int:
     """Print, check or rewrite a file, and return the exit code. A file with a syntax error is not changed."""
-    from kvql_shell.formatting.script import reformat
+    from kvql_shell.script_format.script import reformat
 
     with sources.opener(name) as opened:
         try:

@@ -8,8 +8,8 @@ import random
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from kvql_shell.formatting import layout
-from kvql_shell.formatting.script import reformat
+from kvql_shell.script_format import layout
+from kvql_shell.script_format.script import reformat
 
 from kvql.errors import Error
 from kvql.parser import parse

@@ -8,8 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from kvql_shell.formatting.script import reformat
 from kvql_shell.main import main
+from kvql_shell.script_format.script import reformat
 
 import kvql
 from kvql.migrations import checksums

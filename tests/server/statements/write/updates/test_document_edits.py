@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 from kvql_server.statements.write.updates import bulk_json_set
-from kvql_shell.formatting.layout import laid_out
-from kvql_shell.formatting.words import words
+from kvql_shell.script_format.layout import laid_out
+from kvql_shell.script_format.words import words
 
 import kvql
 from kvql.compiler import compile_statement

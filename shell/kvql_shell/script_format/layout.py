@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from itertools import accumulate, pairwise
 from typing import Final
 
-from kvql_shell.formatting.words import Word
+from kvql_shell.script_format.words import Word
 
 WIDTH: Final = 100
 _INDENT: Final = "  "

@@ -14,8 +14,8 @@ from kvql.parser import Parsed
 from kvql.parser.scripts import SHEBANG, parse_one, preamble_end
 from kvql.scripts.reading import Text
 from kvql.span import Span
-from kvql_shell.formatting.layout import laid_out
-from kvql_shell.formatting.words import words
+from kvql_shell.script_format.layout import laid_out
+from kvql_shell.script_format.words import words
 
 _BLANK: Final = re.compile(r"(?:[\s;\ufeff]++|--[^\n]*+|/\*(?:(?!/\*|\*/).|(?!))*+\*/|(?!))*+", re.DOTALL)
 """Matches white space and comments, but no comment that may contain another."""

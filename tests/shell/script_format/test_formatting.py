@@ -6,7 +6,7 @@ import random
 import re
 
 import pytest
-from kvql_shell.formatting.script import reformat
+from kvql_shell.script_format.script import reformat
 
 from kvql.errors import Error
 from kvql.parser import parse, tokens
