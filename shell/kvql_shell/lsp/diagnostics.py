@@ -13,7 +13,7 @@ from lsprotocol import types
 from kvql.errors import Error
 from kvql.parser.scripts import extent
 from kvql.scripts.reading import Text
-from kvql_shell.lsp.document import Document
+from kvql_shell.lsp.text_positions import Document
 from kvql_shell.script_check import migrations
 from kvql_shell.script_check.dry_run import Descriptions
 from kvql_shell.script_check.schema import Schema

@@ -10,7 +10,7 @@ from kvql import parser
 from kvql.errors import Error
 from kvql.language import manual
 from kvql.parser.scripts import extent
-from kvql_shell.lsp.document import Document
+from kvql_shell.lsp.text_positions import Document
 from kvql_shell.prompt import completion
 from kvql_shell.prompt.completion import Names
 from kvql_shell.prompt.fields import outer_fields

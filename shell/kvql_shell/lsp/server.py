@@ -16,8 +16,8 @@ from pygls.uris import to_fs_path
 import kvql
 from kvql.errors import Error
 from kvql_shell.lsp import diagnostics, features
-from kvql_shell.lsp.document import Document
 from kvql_shell.lsp.names import ScriptNames
+from kvql_shell.lsp.text_positions import Document
 from kvql_shell.prompt.names import ServerNames
 from kvql_shell.script_check.dry_run import Descriptions
 from kvql_shell.script_check.schema import Schema

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from kvql_shell.lsp import features
-from kvql_shell.lsp.document import Document
+from kvql_shell.lsp.text_positions import Document
 from lsprotocol import types
 from pygls.lsp.client import LanguageClient
 
