@@ -34,7 +34,7 @@ from kvql_shell.commands.dispatch import Shell
 from kvql_shell.display.output import Output, colored
 from kvql_shell.display.waiting import Waiting
 from kvql_shell.interrupt import Interrupt
-from kvql_shell.prompt import guide, key_bindings
+from kvql_shell.prompt import inline_syntax_help, key_bindings
 from kvql_shell.prompt.completion import KvqlCompleter, Names
 from kvql_shell.prompt.highlight import STYLE, Highlighter
 from kvql_shell.prompt.history import History, history_path
@@ -142,8 +142,8 @@ def make_prompt(shell: Shell, names: Names, history: BaseHistory, **streams: Any
         # a line that the terminal wraps gets no mark, so that it can be copied
         prompt_continuation=lambda width, number, wrapped: "" if wrapped else " " * max(width - 4, 0) + "... ",
         input_processors=[
-            ConditionalProcessor(guide.MissingEnd(shell.endings), ~is_done),
-            TabsProcessor(guide.TAB_WIDTH, " ", " "),
+            ConditionalProcessor(inline_syntax_help.MissingEnd(shell.endings), ~is_done),
+            TabsProcessor(inline_syntax_help.TAB_WIDTH, " ", " "),
         ],
         key_bindings=key_bindings.bindings(shell),
         tempfile_suffix=".kvql",
@@ -152,8 +152,8 @@ def make_prompt(shell: Shell, names: Names, history: BaseHistory, **streams: Any
         color_depth=None if colored(shell.output.out) else ColorDepth.DEPTH_1_BIT,
         **streams,
     )
-    guide.show_syntax(prompt)
-    guide.place_menu(prompt)
+    inline_syntax_help.show_syntax(prompt)
+    inline_syntax_help.place_menu(prompt)
     prompt.app.after_render += _read_last_keys
     return prompt
 

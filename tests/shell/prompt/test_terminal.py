@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pexpect
 import pytest
-from kvql_shell.prompt.guide import syntax
+from kvql_shell.prompt.inline_syntax_help import syntax
 
 from tests.servers import WAIT_S
 from tests.shell.terminal import Terminal

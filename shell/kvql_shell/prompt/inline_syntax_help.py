@@ -1,4 +1,4 @@
-"""Say beside the text at the prompt how the statement goes on."""
+"""Show a hint next to the text at the prompt about how the statement continues."""
 
 from __future__ import annotations
 
