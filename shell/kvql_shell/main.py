@@ -23,7 +23,7 @@ from kvql_shell.config import Config
 from kvql_shell.display.output import Output
 from kvql_shell.display.progress import Progress
 from kvql_shell.exits import Misuse
-from kvql_shell.render import screen
+from kvql_shell.render import terminal_text
 from kvql_shell.session import Access, Session
 
 if TYPE_CHECKING:
@@ -210,7 +210,7 @@ def _is_standard_input(path: str) -> bool:
 
 
 def _prompt(shell: Shell) -> int:
-    if screen.is_dumb():
+    if terminal_text.is_dumb():
         from kvql_shell.prompt.plain import loop as plain_loop
 
         return plain_loop(shell)

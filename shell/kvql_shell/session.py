@@ -17,7 +17,7 @@ from kvql.errors import DoubtWarning, Error
 from kvql.protocol.origin import NO_CLAIMS, Claims
 from kvql_shell import config
 from kvql_shell.config import Target
-from kvql_shell.render.screen import safe_lines
+from kvql_shell.render.terminal_text import safe_lines
 
 if TYPE_CHECKING:
     from kvql.client import Client

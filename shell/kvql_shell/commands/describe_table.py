@@ -13,7 +13,7 @@ from kvql.language.full_names import own_name, schema_of
 from kvql.language.names import counted
 from kvql.values import quote
 from kvql_shell.render import Row, Style, table
-from kvql_shell.render.screen import safe
+from kvql_shell.render.terminal_text import safe
 
 _INDEXES: Final = """
     SELECT indexname AS "index", tablename AS "table", indexdef LIKE 'CREATE UNIQUE %' AS "unique",

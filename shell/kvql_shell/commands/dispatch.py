@@ -31,7 +31,7 @@ from kvql_shell.display.output import Output
 from kvql_shell.display.progress import Progress
 from kvql_shell.display.results import Results
 from kvql_shell.exits import Misuse
-from kvql_shell.render import PEOPLE, Format, screen
+from kvql_shell.render import PEOPLE, Format, terminal_text
 from kvql_shell.scripts import script, sources
 from kvql_shell.scripts.habits import Habits, is_command, split_command
 from kvql_shell.session import Session
@@ -139,12 +139,12 @@ class Shell:
         client = self.session.client
         target = self.session.access.target
         store = store_label(target, None if self.session.file is None else self.session.file.path)
-        start = f"{screen.safe(store)} " if store else ""
+        start = f"{terminal_text.safe(store)} " if store else ""
         if label := target.parsed.label:
             return f"{start}{client.namespace}{label} > "
         mark = {"open": "*", "failed": "!"}.get(client.transaction_state, "")
         namespace = f"@{client.namespace}" if client.namespace else ""
-        return f"{start}{screen.safe(client.user or 'kvql')}{namespace}{mark} > "
+        return f"{start}{terminal_text.safe(client.user or 'kvql')}{namespace}{mark} > "
 
     def farewell(self) -> None:
         """Warn the user if a transaction is open, because it is rolled back when the shell ends."""
@@ -205,7 +205,9 @@ class Shell:
         elif word in self._commands:
             self._refuse(f"end the statement with ; before using {word}")
         else:
-            self._refuse(f"unknown command {screen.safe(word)}; after a statement, use \\| PROGRAM, \\watch or \\gx")
+            self._refuse(
+                f"unknown command {terminal_text.safe(word)}; after a statement, use \\| PROGRAM, \\watch or \\gx"
+            )
 
     def _refuse(self, message: str) -> None:
         """Say why a part of the entry is not carried out. The rest of the entry will not run."""
@@ -289,7 +291,7 @@ class Shell:
         else:
             meant = _INSTEAD.get(name) or nearest(name, [*self._commands, *_LEAVING])
             hint = f" did you mean {meant}?" if meant else ""
-            self._refuse(f"unknown command {screen.safe(word)};{hint} for a list, type: help commands")
+            self._refuse(f"unknown command {terminal_text.safe(word)};{hint} for a list, type: help commands")
 
     # ── programs and files ────────────────────────────────────────────────────────────────────────────────────────
 
@@ -297,7 +299,7 @@ class Shell:
         if not program:
             self._refuse("\\| requires a command, as in \\| sort")
             return
-        if pasted and not self._agreed(f"the pasted text will run a shell command: {screen.safe(program)}"):
+        if pasted and not self._agreed(f"the pasted text will run a shell command: {terminal_text.safe(program)}"):
             self._refuse("nothing was run")
             return
         with programs.started(program, self.output) as output:
@@ -420,7 +422,7 @@ class Shell:
         if not text:
             self.say("there are no tables")
         elif self._file is None:
-            self._page(screen.safe_lines(text))
+            self._page(terminal_text.safe_lines(text))
         else:
             self._write_file(self._file, text)
         for notice in notices:
@@ -445,7 +447,7 @@ class Shell:
         client = self.session.client
         client.claims = client.claims.changed(None, text)
         self.session.access.claims = client.claims  # for the next connection
-        self.say(f"commit comment: {screen.safe(client.claims.comment)}" if text else "commit comment cleared")
+        self.say(f"commit comment: {terminal_text.safe(client.claims.comment)}" if text else "commit comment cleared")
 
     def _diff(self, argument: str) -> None:
         from kvql_shell.commands.diff import show
@@ -477,18 +479,18 @@ class Shell:
         try:
             text = manual.answer(topic, self._text_columns())
         except LookupError as e:
-            raise Misuse(screen.safe(str(e))) from None
+            raise Misuse(terminal_text.safe(str(e))) from None
         self._page(text + "\n")
 
     def _text_columns(self) -> int:
-        size = screen.screen_size(self.output.out)
+        size = terminal_text.screen_size(self.output.out)
         return min(size.columns, manual.COLUMNS_MAX) if size else manual.COLUMNS_MAX
 
     def _page(self, text: str) -> None:
         """Show a text, in a pager if it does not fit on the screen."""
         from kvql_shell.display.pager import Pager, default_pager
 
-        is_screen = screen.screen_size(self.output.out) is not None
+        is_screen = terminal_text.screen_size(self.output.out) is not None
         with Pager(self.output.out, self.output.pager or default_pager() if is_screen else None) as pager:
             pager.write(text)
 

@@ -28,7 +28,7 @@ from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
 from kvql_shell.render.brief import UNLIMITED
 from kvql_shell.render.differences import Change
-from kvql_shell.render.excerpt import ROWS_MAX
+from kvql_shell.render.screen_excerpt import ROWS_MAX
 from kvql_shell.scripts import undo
 from kvql_shell.scripts.given_values import utf8_text
 

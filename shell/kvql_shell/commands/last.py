@@ -13,8 +13,8 @@ from kvql_shell.display.output import Escaped, Output
 from kvql_shell.display.pager import Pager, default_pager
 from kvql_shell.display.results import Recent, footer, screen_columns
 from kvql_shell.exits import Misuse
-from kvql_shell.render import PEOPLE, Format, Row, screen, write_rows
-from kvql_shell.render.excerpt import Excerpt, write_whole
+from kvql_shell.render import PEOPLE, Format, Row, terminal_text, write_rows
+from kvql_shell.render.screen_excerpt import Excerpt, write_whole
 
 
 def last(output: Output, argument: str, file_to_write: Callable[[str], str]) -> None:
@@ -53,7 +53,7 @@ def last(output: Output, argument: str, file_to_write: Callable[[str], str]) -> 
                 )
         except OSError as e:
             raise Misuse(f"{path}: {e.strerror}") from None
-        output.out.write(f"{counted(recent.count, 'row')} written to {screen.safe(path)}\n")
+        output.out.write(f"{counted(recent.count, 'row')} written to {terminal_text.safe(path)}\n")
         if (formulas := saved.style.formulas) is not None and formulas.count:
             output.notice(formulas.notice())
 

@@ -16,7 +16,7 @@ from kvql.node import Node, found
 from kvql.printer import unparse
 from kvql_shell.commands.session_log import LoggedStatement, SessionLog
 from kvql_shell.exits import Misuse
-from kvql_shell.render.screen import safe
+from kvql_shell.render.terminal_text import safe
 from kvql_shell.scripts.transfer import script_folder
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from kvql import ast, errors, parser
 from kvql.client import Client
 from kvql.node import changed
 from kvql.parser.assist import is_in_comment
-from kvql_shell.render.screen import safe
+from kvql_shell.render.terminal_text import safe
 from kvql_shell.scripts import questions
 from kvql_shell.session import Session
 

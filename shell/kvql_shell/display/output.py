@@ -18,12 +18,12 @@ from kvql.span import Position
 from kvql.support.visible import safe_data
 from kvql.values.texts import shorten
 from kvql_shell.display.file_notices import FileNotices
-from kvql_shell.render import PEOPLE, Format, Row, Style, screen, write_rows
+from kvql_shell.render import PEOPLE, Format, Row, Style, terminal_text, write_rows
 from kvql_shell.render.messages import changes, footer, message
 
 if TYPE_CHECKING:
     from kvql_shell.display.results import Results
-    from kvql_shell.render.rows import Naming
+    from kvql_shell.render.rows_by_primary_key import Naming
 
 _QUERIES: Final = (ast.Select, ast.ShowKeys, ast.ShowData, ast.ShowPrefixes, ast.ShowHistory, ast.ShowDiff)
 """Statements that change nothing and can have a very long result."""
@@ -34,7 +34,7 @@ def colored(stream: TextIO) -> bool:
 
     Only terminals get colours, and only if the variable ``NO_COLOR`` is not set (no-color.org).
     """
-    return stream.isatty() and not os.environ.get("NO_COLOR") and not screen.is_dumb()
+    return stream.isatty() and not os.environ.get("NO_COLOR") and not terminal_text.is_dumb()
 
 
 @dataclass(slots=True)
@@ -113,14 +113,14 @@ class Output:
             return _no_script()
         if self.form not in (Format.JSON, Format.JSONL):
             return None
-        from kvql_shell.render import objects
+        from kvql_shell.render import json_format_checks
 
-        return objects.refusal(statement)
+        return json_format_checks.refusal(statement)
 
     def needs_expiry(self, statement: ast.Statement | None = None) -> bool:
         """Return whether the result of a statement must include when its pairs expire."""
         if isinstance(statement, ast.Watch) and self.form is Format.TABLE:
-            return self.results is not None and screen.screen_size(self.out) is not None
+            return self.results is not None and terminal_text.screen_size(self.out) is not None
         return self.form is Format.KVQL
 
     def result(
@@ -206,7 +206,7 @@ class Output:
         If the watch is cancelled, raise its error. But if ``interrupted`` returns true, the user has ended the watch,
         and this is no error.
         """
-        from kvql_shell.render.live import Live
+        from kvql_shell.render.watch_events import Live
 
         assert result.columns is not None
         columns = None
@@ -255,9 +255,9 @@ class Output:
     def _write_notice(self, notice: Notice) -> None:
         hint = [f"HINT: {notice.hint}"] if notice.hint else []
         if notice.reason == errors.Reason.ROWS_REJECTED:
-            self.info(errors.join_lines(f"WARNING: {notice.message}", *hint), screen.RED)
+            self.info(errors.join_lines(f"WARNING: {notice.message}", *hint), terminal_text.RED)
         else:
-            self.info(errors.join_lines(f"NOTICE: {notice.message}", *hint), screen.YELLOW)
+            self.info(errors.join_lines(f"NOTICE: {notice.message}", *hint), terminal_text.YELLOW)
 
     def error(self, error: Error, where: str | None = None, first: Position | None = None) -> None:
         """Write an error and the line in which it occurred. Mark the place in the line with a caret (^).
@@ -267,18 +267,18 @@ class Output:
         # the size is 0 if the terminal does not know it
         size = os.get_terminal_size(self.err.fileno()).columns if self.err.isatty() else 0
         text = error.render(where=where, first=first, columns=size - 1 if size else None)
-        self.info(text, screen.RED)
+        self.info(text, terminal_text.RED)
 
     def warning(self, text: str) -> None:
-        self.info(f"WARNING: {text}", screen.YELLOW)
+        self.info(f"WARNING: {text}", terminal_text.YELLOW)
 
     def info(self, text: str, color: str = "") -> None:
         """Write ``text`` to standard error. Only the part before the first colon has the colour ``color``."""
         self.out.flush()
-        shown = screen.safe_lines(text)
+        shown = terminal_text.safe_lines(text)
         if self.color_errors and color:
             word = shown.split(":", 1)[0]
-            shown = f"{screen.BOLD}{color}{word}{screen.RESET}{shown[len(word) :]}"
+            shown = f"{terminal_text.BOLD}{color}{word}{terminal_text.RESET}{shown[len(word) :]}"
         self.err.write(shown + "\n")
         self.err.flush()
 

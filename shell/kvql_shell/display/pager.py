@@ -12,7 +12,7 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Any, Final, TextIO
 
-from kvql_shell.render.screen import USUAL_SIZE, is_dumb, screen_size, width
+from kvql_shell.render.terminal_text import USUAL_SIZE, is_dumb, screen_size, width
 
 _COLORS: Final = re.compile("\x1b\\[[0-9;]*m")
 

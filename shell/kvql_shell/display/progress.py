@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import Final, TextIO
 
-from kvql_shell.render.screen import screen_size
+from kvql_shell.render.terminal_text import screen_size
 
 _INTERVAL_S: Final = 0.1
 _CHECK_EVERY: Final = 256

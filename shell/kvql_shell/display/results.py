@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Final, TextIO
 from kvql.language.names import counted
 from kvql.values import Json
 from kvql_shell.render import PEOPLE, Row, write_rows
-from kvql_shell.render.screen import USUAL_SIZE, screen_size
+from kvql_shell.render.terminal_text import USUAL_SIZE, screen_size
 
 if TYPE_CHECKING:
     from kvql_shell.display.output import Output
-    from kvql_shell.render.excerpt import Excerpt
-    from kvql_shell.render.rows import Naming
+    from kvql_shell.render.rows_by_primary_key import Naming
+    from kvql_shell.render.screen_excerpt import Excerpt
 
 KEPT_BYTES: Final = 32 << 20
 """The memory for the rows of the last result."""
@@ -79,7 +79,7 @@ class Recent:
         """Return the names of the columns and the rows as a screen shows them."""
         if self._naming is None:
             return self.names, rows
-        from kvql_shell.render.rows import view_of
+        from kvql_shell.render.rows_by_primary_key import view_of
 
         rest = iter(rows)
         sample = list(islice(rest, _SAMPLE_ROWS))
@@ -125,7 +125,7 @@ class Results:
         Read all rows, to count them. But if ``may_stop`` is true, read no more than can be kept.
         """
         from kvql_shell.display.pager import Pager
-        from kvql_shell.render.excerpt import ROWS_MAX, Excerpt, excerpt, write_whole
+        from kvql_shell.render.screen_excerpt import ROWS_MAX, Excerpt, excerpt, write_whole
 
         recent = self.keep(names, rows, foot, declared, naming)
         rows = output.shown(declared, recent, output.form)

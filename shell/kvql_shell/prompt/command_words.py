@@ -11,7 +11,7 @@ from prompt_toolkit.completion import Completion
 
 from kvql.language.manual import COMMANDS, LISTS, names
 from kvql_shell.commands import paths
-from kvql_shell.render import Format, screen
+from kvql_shell.render import Format, terminal_text
 
 BEGINS: Final = re.compile(r"\s*(?:\\|(?:help|\?)\s)", re.IGNORECASE)
 """The beginning of an entry that is a command of the shell."""
@@ -50,7 +50,7 @@ def files(typed: str, start: int, *, closed: bool = False) -> Iterator[Completio
     for path in paths.matching(typed[1:].replace("''", "'") if quoted else typed):
         is_folder = path.endswith("/")
         end = "" if closed or is_folder else "'"
-        shown = screen.safe(os.path.basename(path.rstrip("/"))) + ("/" if is_folder else "")
+        shown = terminal_text.safe(os.path.basename(path.rstrip("/"))) + ("/" if is_folder else "")
         text = "'" + path.replace("'", "''") + end if quoted else path
         yield Completion(text, start, display=shown, display_meta="folder" if is_folder else "file")
 
@@ -58,4 +58,4 @@ def files(typed: str, start: int, *, closed: bool = False) -> Iterator[Completio
 def _words(words: Iterable[tuple[str, str]], typed: str) -> Iterator[Completion]:
     for word, what in words:
         if word.lower().startswith(typed.lower()):
-            yield Completion(word, -len(typed), display=screen.safe(word), display_meta=what)
+            yield Completion(word, -len(typed), display=terminal_text.safe(word), display_meta=what)

@@ -23,7 +23,7 @@ from kvql_shell.prompt import command_words
 from kvql_shell.prompt.fields import Field, compared_field, file_columns, outer_fields, written
 from kvql_shell.prompt.joins import Link, joins_at
 from kvql_shell.prompt.scope import Scope, Source, scope_at
-from kvql_shell.render import screen
+from kvql_shell.render import terminal_text
 
 _OFFERED_MAX: Final = 200
 _PART_OF_TABLE: Final = re.compile(
@@ -93,11 +93,11 @@ class KvqlCompleter(Completer):
         if not {"column", "namespace"}.isdisjoint(wanted.notions):
             for join in joins_at(text, wanted.replace_start, self._names.foreign_keys):
                 if join.lstrip('"').lower().startswith(prefix.lstrip('"').lower()):
-                    yield Completion(join, start, display=screen.safe(join), display_meta="foreign key")
+                    yield Completion(join, start, display=terminal_text.safe(join), display_meta="foreign key")
         if part := _PART_OF_TABLE.search(text, max(0, cursor - 500), wanted.replace_start):
             table, word = part[1].strip('"'), part[2].lower()
             for name in _matching(self._names.parts(table, "field" if word == "column" else word), prefix, exact=True):
-                yield Completion(written(name), start, display=screen.safe(name), display_meta=word)
+                yield Completion(written(name), start, display=terminal_text.safe(name), display_meta=word)
         elif not {"column", "name"}.isdisjoint(wanted.notions):
             yield from self._fields(text, cursor, wanted.replace_start)
         # if the user types keywords in lower case, complete them in lower case
@@ -128,17 +128,17 @@ class KvqlCompleter(Completer):
             yield from keywords  # in an expression, people need names more often
         if "namespace" in wanted.notions:
             for name in _matching(scope_at(text, cursor).queries, prefix, exact=True):
-                yield Completion(written(name), start, display=screen.safe(name), display_meta="WITH query")
+                yield Completion(written(name), start, display=terminal_text.safe(name), display_meta="WITH query")
             for name in _matching(self._names.namespaces(), prefix, exact=True):
                 shown = name if name.isalnum() else ".".join(map(quoted, name.split(".")))
-                yield Completion(shown, start, display=screen.safe(name), display_meta=self._names.kind(name))
+                yield Completion(shown, start, display=terminal_text.safe(name), display_meta=self._names.kind(name))
         if "file" in wanted.notions:
             is_quoted, closed = prefix[:1] == "'", text[cursor : cursor + 1] == "'"
             files = command_words.files(prefix if is_quoted else f"'{prefix}", start, closed=closed)
             yield from (one for one in files if is_quoted or is_named_like_data(one.text.strip("'")))
         if "user" in wanted.notions:
             for name in _matching(self._names.users(), prefix.removeprefix('"'), exact=True):
-                yield Completion(quoted(name), start, display=screen.safe(name), display_meta="user")
+                yield Completion(quoted(name), start, display=terminal_text.safe(name), display_meta="user")
         if "key" in wanted.notions:
             yield from self._keys(prefix, start)
 
@@ -156,7 +156,7 @@ class KvqlCompleter(Completer):
         in_quotes = prefix.startswith("'")
         for name in self._names.keys(prefix[1:].replace("''", "'") if in_quotes else prefix, namespace):
             shown = quote(name) if as_text or in_quotes or not bare(name) else name
-            yield Completion(shown, start, display=screen.safe(name), display_meta="key")
+            yield Completion(shown, start, display=terminal_text.safe(name), display_meta="key")
 
     def _fields(self, text: str, cursor: int, start: int) -> Iterable[Completion]:
         """Yield the fields of the namespace. After ``city =``, yield the usual values of the field ``city`` first.
@@ -172,11 +172,11 @@ class KvqlCompleter(Completer):
         for field in known:
             for value in field.values if field.name == compared else ():
                 if value.lower().startswith(prefix.lower()) or value[1:].lower().startswith(prefix.lower()):
-                    yield Completion(value, start - cursor, display=screen.safe(value), display_meta=field.name)
+                    yield Completion(value, start - cursor, display=terminal_text.safe(value), display_meta=field.name)
         described = {field.name: field.text for field in known}
         for name in _matching(described, prefix.removeprefix('"')):
-            meta = screen.safe(described[name])
-            yield Completion(written(name), start - cursor, display=screen.safe(name), display_meta=meta)
+            meta = terminal_text.safe(described[name])
+            yield Completion(written(name), start - cursor, display=terminal_text.safe(name), display_meta=meta)
 
     def _bare_names(self, scope: Scope) -> list[Field]:
         """Return the names that need no dot before them: the fields of the query's own sources, and all aliases."""

@@ -1,7 +1,7 @@
 """The output formats. Each writes rows as they arrive, so that a result of any size takes little memory.
 
-``live`` writes the events of a WATCH. ``messages`` has the lines for statements without rows. ``screen`` makes text
-from the database safe to show on a terminal.
+``watch_events`` writes the events of a WATCH. ``messages`` has the lines for statements without rows. ``terminal_text``
+makes text from the database safe to show on a terminal.
 """
 
 from __future__ import annotations

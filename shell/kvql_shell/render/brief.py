@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from kvql.support.visible import UNSAFE
 from kvql.values import Json, display
-from kvql_shell.render.screen import safe
+from kvql_shell.render.terminal_text import safe
 
 SEPARATED_FROM: Final = 10_000
 """If a column contains a number of this size, its numbers get separators. Numbers of four digits may be years."""

@@ -11,7 +11,7 @@ from kvql.values.differences import ABSENT, differences, path_text
 from kvql_shell.render import Row
 from kvql_shell.render.brief import UNLIMITED, brief, on_one_line
 from kvql_shell.render.fit import CUT, clip
-from kvql_shell.render.screen import cell, safe, width
+from kvql_shell.render.terminal_text import cell, safe, width
 
 LINES_MAX: Final = 5
 """The lines that a table has for the change of one pair."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from kvql_shell.render.screen import width
+from kvql_shell.render.terminal_text import width
 
 CUT: Final = "…"
 """Marks the place where a text was cut, or where columns are hidden."""
@@ -78,7 +78,7 @@ def _outer(least: Sequence[int], room: int) -> tuple[int, int, int]:
 def clip(text: str, columns: int) -> str:
     """Return ``text`` if it is at most ``columns`` wide. Otherwise return its beginning, with ``CUT`` at the end.
 
-    ``text`` must be a result of the function ``screen.safe``, and ``columns`` at least 1.
+    ``text`` must be a result of the function ``terminal_text.safe``, and ``columns`` at least 1.
     """
     if len(text) <= columns * PER_COLUMN and width(text) <= columns:
         return text

@@ -13,8 +13,8 @@ from kvql_shell.render.changes import Changes, OneSided, are_changes
 from kvql_shell.render.differences import Change
 from kvql_shell.render.fields import ABSENT, OTHERS, Fields, fields_of
 from kvql_shell.render.fit import CUT, PER_COLUMN, clip, fit, fit_from_left
-from kvql_shell.render.screen import safe, width
 from kvql_shell.render.table import Layout, is_numeric
+from kvql_shell.render.terminal_text import safe, width
 
 _LEAST: Final = 10
 """Columns with longer cells are hidden before they become narrower than this."""

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from kvql.values import display
 from kvql_shell.render import Row, Write
-from kvql_shell.render.screen import safe
+from kvql_shell.render.terminal_text import safe
 
 _MARKUP: Final = re.compile(r"[\\|\[\]]|(?<=\])\(")
 _ENTITY: Final = re.compile(r"&(?=#?\w+;)")

@@ -14,7 +14,7 @@ from kvql.language.names import counted
 from kvql.protocol.commands import COMMANDS
 from kvql.result import Result
 from kvql_shell.render import plural
-from kvql_shell.render.screen import safe
+from kvql_shell.render.terminal_text import safe
 
 _DONE: Final = {name: words for command in COMMANDS.values() for name, words in command.statements.items()}
 _SKIPPABLE: Final = frozenset(

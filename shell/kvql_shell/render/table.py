@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Any, Final
 
 from kvql_shell.render import Row, Style, Write
-from kvql_shell.render.screen import BOLD, DIM, RESET, cell, safe, width
+from kvql_shell.render.terminal_text import BOLD, DIM, RESET, cell, safe, width
 
 SAMPLE_ROWS: Final = 500
 _BATCH_ROWS: Final = 500

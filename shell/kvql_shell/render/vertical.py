@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from kvql_shell.render import Row, Style, Write
-from kvql_shell.render.screen import DIM, RESET, cell, safe, width
+from kvql_shell.render.terminal_text import DIM, RESET, cell, safe, width
 
 
 def write(columns: Sequence[str], rows: Iterable[Row], out: Write, style: Style, first: int = 1) -> None:

@@ -31,7 +31,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
-from kvql_shell.render.screen import safe
+from kvql_shell.render.terminal_text import safe
 from kvql_shell.scripts import transfer
 from kvql_shell.scripts.file_store import FileStore
 

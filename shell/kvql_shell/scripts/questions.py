@@ -19,7 +19,7 @@ from kvql.language.names import counted
 from kvql.node import changed
 from kvql.protocol.commands import COMMANDS
 from kvql.values import quote
-from kvql_shell.render.screen import safe
+from kvql_shell.render.terminal_text import safe
 from kvql_shell.scripts import side_effects
 from kvql_shell.scripts.row_names import naming_columns
 

@@ -10,7 +10,7 @@ from kvql.errors import Error
 
 if TYPE_CHECKING:
     from kvql.client import Client
-    from kvql_shell.render.rows import Naming
+    from kvql_shell.render.rows_by_primary_key import Naming
 
 
 def naming_for(client: Client, statement: ast.Statement | None) -> Naming | None:

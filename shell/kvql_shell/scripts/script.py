@@ -26,14 +26,14 @@ from kvql_shell.display.progress import Progress
 from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
 from kvql_shell.render import plural
-from kvql_shell.render.screen import cell, is_dumb, safe
+from kvql_shell.render.terminal_text import cell, is_dumb, safe
 
 if TYPE_CHECKING:
     from kvql.client import Client
     from kvql.files.skipped import SkippedFiles
     from kvql.parser import Parsed
     from kvql_shell.arguments import Arguments
-    from kvql_shell.render.rows import Naming
+    from kvql_shell.render.rows_by_primary_key import Naming
     from kvql_shell.scripts.given_names import GivenNames
     from kvql_shell.scripts.habits import Habits
 

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from kvql.language.names import short
 from kvql.values import quote
-from kvql_shell.render.screen import safe
+from kvql_shell.render.terminal_text import safe
 
 KEYS_MAX: Final = 100
 

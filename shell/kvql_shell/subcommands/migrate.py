@@ -18,7 +18,7 @@ from kvql.span import Position
 from kvql_shell import exits
 from kvql_shell.display.output import Output
 from kvql_shell.exits import Misuse
-from kvql_shell.render.screen import safe
+from kvql_shell.render.terminal_text import safe
 from kvql_shell.scripts import preview, script
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from kvql_shell.render.differences import Change
-from kvql_shell.render.screen import width
+from kvql_shell.render.terminal_text import width
 
 from kvql.values import Json
 from tests.shell.render.test_fitting import shown, whole

@@ -13,11 +13,11 @@ from hypothesis import strategies as st
 from kvql_shell.render import Format, Style
 from kvql_shell.render.brief import brief, on_one_line
 from kvql_shell.render.differences import Change
-from kvql_shell.render.excerpt import ROWS_MAX, excerpt, write_whole
 from kvql_shell.render.fit import BORDER, CUT, clip, fit
 from kvql_shell.render.fitted import Table
-from kvql_shell.render.live import Live
-from kvql_shell.render.screen import safe, width
+from kvql_shell.render.screen_excerpt import ROWS_MAX, excerpt, write_whole
+from kvql_shell.render.terminal_text import safe, width
+from kvql_shell.render.watch_events import Live
 
 from kvql.values import Json
 

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from kvql_shell.display.output import Escaped, Output
-from kvql_shell.render import Format, Style, plural, screen, write_rows
+from kvql_shell.render import Format, Style, plural, terminal_text, write_rows
 from wcwidth import wcswidth
 
 from kvql import errors
@@ -164,7 +164,7 @@ def test_columns_line_up_and_no_control_character_gets_through(rows: list[tuple[
     ruler = lines[1]
     edges = [i for i, c in enumerate(ruler) if c == "+"]
     for row, line in zip(rows, lines[2:], strict=False):
-        first, second, _ = (screen.safe(v) for v in row)
+        first, second, _ = (terminal_text.safe(v) for v in row)
         head = f" {first}"
         assert line.startswith(head)
         space = edges[0] - 1 - wcswidth(head)
@@ -176,7 +176,7 @@ def test_columns_line_up_and_no_control_character_gets_through(rows: list[tuple[
 
 @given(st.text(max_size=30))
 def test_safe_text_holds_no_control_character(text: str) -> None:
-    assert not any(ord(c) < 32 or 0x7F <= ord(c) < 0xA0 or 0x202A <= ord(c) <= 0x202E for c in screen.safe(text))
+    assert not any(ord(c) < 32 or 0x7F <= ord(c) < 0xA0 or 0x202A <= ord(c) <= 0x202E for c in terminal_text.safe(text))
 
 
 @pytest.mark.long

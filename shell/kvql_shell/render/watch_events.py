@@ -22,9 +22,9 @@ from kvql_shell.render import PEOPLE, Format, Row, Style, Write, begin_delimited
 from kvql_shell.render.brief import UNLIMITED, brief
 from kvql_shell.render.differences import Change
 from kvql_shell.render.fit import BORDER, clip
-from kvql_shell.render.rows import ROW, title
-from kvql_shell.render.screen import cell
+from kvql_shell.render.rows_by_primary_key import ROW, title
 from kvql_shell.render.table import Layout
+from kvql_shell.render.terminal_text import cell
 
 _WIDTHS: Final = (7, 8, 16, 12, 12, 0)
 """Widths of the columns event, revision, key, old_value, value and by, in characters."""

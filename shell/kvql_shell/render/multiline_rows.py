@@ -16,7 +16,7 @@ from kvql_shell.render.changes import changes_of
 from kvql_shell.render.differences import Change
 from kvql_shell.render.fields import fields_of
 from kvql_shell.render.fit import CUT, clip
-from kvql_shell.render.screen import DIM, RESET, safe, width
+from kvql_shell.render.terminal_text import DIM, RESET, safe, width
 
 ITEMS_MAX: Final = 10
 """How many lines of a list are shown, unless the whole value is."""

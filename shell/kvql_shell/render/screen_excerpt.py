@@ -13,7 +13,7 @@ from typing import Final
 from kvql_shell.render import Format, Row, Style, Write
 from kvql_shell.render.fitted import Table
 from kvql_shell.render.history import shortened
-from kvql_shell.render.readable import Record, has_indented_json
+from kvql_shell.render.multiline_rows import Record, has_indented_json
 
 ROWS_MAX: Final = 40
 """The maximum number of rows of a table, and of lines if a row needs several lines."""
