@@ -21,7 +21,7 @@ from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
 from kvql_shell.render import Format, Row
 from kvql_shell.render.differences import is_summary
-from kvql_shell.scripts.row_names import naming_in
+from kvql_shell.scripts.row_identifiers import naming_in
 
 _COLUMNS: Final = ("change", "key", "old_value", "new_value")
 _Pair = tuple[ast.Column, ast.Column]

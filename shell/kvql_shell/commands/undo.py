@@ -15,7 +15,7 @@ from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
 from kvql_shell.render import Format
 from kvql_shell.render.terminal_text import safe
-from kvql_shell.scripts.row_names import naming_for
+from kvql_shell.scripts.row_identifiers import naming_for
 
 if TYPE_CHECKING:
     from kvql.client import Client

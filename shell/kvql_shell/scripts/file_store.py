@@ -20,7 +20,7 @@ from kvql.transport import OnCommit
 from kvql.transport.local import LocalSession, LocalStore
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
-from kvql_shell.scripts.file_names import Spelling, messages
+from kvql_shell.scripts.file_column_case import Spelling, messages
 
 if TYPE_CHECKING:
     from kvql.protocol.inputs import Input

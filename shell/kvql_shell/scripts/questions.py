@@ -21,7 +21,7 @@ from kvql.protocol.commands import COMMANDS
 from kvql.values import quote
 from kvql_shell.render.terminal_text import safe
 from kvql_shell.scripts import side_effects
-from kvql_shell.scripts.row_names import naming_columns
+from kvql_shell.scripts.row_identifiers import naming_columns
 
 if TYPE_CHECKING:
     from kvql.client import Client

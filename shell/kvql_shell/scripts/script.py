@@ -34,8 +34,8 @@ if TYPE_CHECKING:
     from kvql.parser import Parsed
     from kvql_shell.arguments import Arguments
     from kvql_shell.render.rows_by_primary_key import Naming
-    from kvql_shell.scripts.given_names import GivenNames
     from kvql_shell.scripts.habits import Habits
+    from kvql_shell.scripts.set_option_names import GivenNames
 
 ROLLED_BACK: Final = "the open transaction was rolled back"
 _NOT_KEPT: Final = "all changes since BEGIN were rolled back"
@@ -98,9 +98,9 @@ class Runner(runner.Runner):
         self.given_names: GivenNames | None = None
         """None at the prompt, and without parameters."""
         if parameters and ask is None:
-            from kvql_shell.scripts import given_names
+            from kvql_shell.scripts import set_option_names
 
-            self.given_names = given_names.GivenNames(parameters)
+            self.given_names = set_option_names.GivenNames(parameters)
 
     def show_waiting(self) -> None:
         """Show the progress of long statements outside the prompt, if somebody watches."""
@@ -354,7 +354,7 @@ class Runner(runner.Runner):
     def _naming(self, statement: ast.Statement | None) -> Naming | None:
         if self.ask is None:
             return None
-        from kvql_shell.scripts.row_names import naming_for
+        from kvql_shell.scripts.row_identifiers import naming_for
 
         return naming_for(self.client, statement)
 

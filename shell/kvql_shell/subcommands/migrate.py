@@ -24,7 +24,7 @@ from kvql_shell.scripts import preview, script
 if TYPE_CHECKING:
     from kvql.client import Client
     from kvql_shell.arguments import Arguments
-from kvql_shell.scripts.given_names import GivenNames
+from kvql_shell.scripts.set_option_names import GivenNames
 
 _STATUS: Final = tuple(map(ResultColumn, State._fields))
 _UNCHANGED: Final = "nothing was changed"

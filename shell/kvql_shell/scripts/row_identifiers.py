@@ -1,4 +1,4 @@
-"""Find the columns by which the prompt names the rows of a table."""
+"""Find the columns that identify the rows of a table at the prompt."""
 
 from __future__ import annotations
 
