@@ -377,22 +377,22 @@ def _run(options: Arguments) -> int:
 
 
 def _check(options: Arguments) -> int:
-    from kvql_shell.subcommands import tools
+    from kvql_shell.subcommands import check_fmt_schema_ping
 
     output = Output.standard(None)
-    files, access = tools.scripts_in(options.files), _named_store(options, output)
-    schema = None if access is None else tools.schema_of(access, options.table)
-    return tools.check(files, output, schema, alone=options.alone)
+    files, access = check_fmt_schema_ping.scripts_in(options.files), _named_store(options, output)
+    schema = None if access is None else check_fmt_schema_ping.schema_of(access, options.table)
+    return check_fmt_schema_ping.check(files, output, schema, alone=options.alone)
 
 
 def _schema(options: Arguments) -> int:
-    from kvql_shell.subcommands import tools
+    from kvql_shell.subcommands import check_fmt_schema_ping
 
     output, settings = Output.standard(None), config.load(os.environ)
     _check_named(options.target, "TARGET")
     if not config.target(options.target, os.environ, settings).named:
         raise Misuse("no target given; usage: kvql schema TARGET")
-    return tools.print_schema(_for_reading(_access(options, settings, output)), output, options.table)
+    return check_fmt_schema_ping.print_schema(_for_reading(_access(options, settings, output)), output, options.table)
 
 
 def _named_store(options: Arguments, output: Output) -> Access | None:
@@ -411,11 +411,13 @@ def _for_reading(access: Access) -> Access:
 
 
 def _fmt(options: Arguments) -> int:
-    from kvql_shell.subcommands import tools
+    from kvql_shell.subcommands import check_fmt_schema_ping
 
     output = Output.standard(None)
-    files = tools.scripts_in(options.files)
-    return max([tools.fmt(file, output, write=options.write, only_check=options.only_check) for file in files])
+    files = check_fmt_schema_ping.scripts_in(options.files)
+    return max(
+        [check_fmt_schema_ping.fmt(file, output, write=options.write, only_check=options.only_check) for file in files]
+    )
 
 
 def _migrate(options: Arguments) -> int:
@@ -441,13 +443,13 @@ def _migrate(options: Arguments) -> int:
 
 
 def _ping(options: Arguments) -> int:
-    from kvql_shell.subcommands import tools
+    from kvql_shell.subcommands import check_fmt_schema_ping
 
     output = Output.standard(None)
     _check_named(options.target, "TARGET")
     access = _access(options, config.load(os.environ), output)
     access.target.check_exists()
-    return tools.ping(access.without_upgrade())
+    return check_fmt_schema_ping.ping(access.without_upgrade())
 
 
 def _check_named(argument: str | None, name: str) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from kvql_shell.display.output import Output
 from kvql_shell.render import Format, Style, write_rows
-from kvql_shell.subcommands import tools
+from kvql_shell.subcommands import check_fmt_schema_ping
 
 from tests.shell.conftest import Kvql
 from tests.shell.terminal import Terminal
@@ -84,5 +84,7 @@ class Screen(io.StringIO):
 def test_fmt_sends_no_escape_sequence_to_a_terminal(tmp_path: Path, out: type[io.StringIO], shown: str) -> None:
     (tmp_path / "a.kvql").write_text("-- \x1b[2J\x9b\n", encoding="utf-8")
     stream = out()
-    tools.fmt(str(tmp_path / "a.kvql"), Output(stream, stream, Format.TSV, Style()), write=False, only_check=False)
+    check_fmt_schema_ping.fmt(
+        str(tmp_path / "a.kvql"), Output(stream, stream, Format.TSV, Style()), write=False, only_check=False
+    )
     assert stream.getvalue() == shown

@@ -22,7 +22,7 @@ from kvql_shell.prompt.names import ServerNames
 from kvql_shell.script_check.dry_run import Descriptions
 from kvql_shell.script_check.schema import Schema
 from kvql_shell.session import Access
-from kvql_shell.subcommands.tools import schema_of
+from kvql_shell.subcommands.check_fmt_schema_ping import schema_of
 
 _PAUSE_S: Final = 0.15
 """A document is checked when it has not changed for so long."""
