@@ -142,7 +142,7 @@ class Resident:
             in_layers.cache_earned = min(needed, self.budget // 2)
             in_layers.cache_max = max(in_layers.cache_max, in_layers.cache_earned)
 
-    def install(self, stack: Stack, namespaces: Iterable[str]) -> None:
+    def install(self, stack: Stack, namespaces: Iterable[str], with_deletions: set[str]) -> None:
         """Show a bulk commit: give its namespaces new tables on its layers, however old the open snapshots are."""
         store = self._store
         self._has_new_layers = True
@@ -150,8 +150,13 @@ class Resident:
         store.wheel.follow(StoredExpiry(stack))
         for namespace in namespaces:
             self._ahead[namespace] = stack
+            old = store.table(namespace)
             table = store.replace_table(namespace, stack.revision)
             self._lay(table, stack)
+            if namespace not in with_deletions:
+                # otherwise every open transaction that relies on a missing key would fail, in case it came and went
+                table.removed = old.removed
+                table.forgotten = old.forgotten
             for index in table.indexes.values():
                 if not self.use_stored(table, index):
                     store.grow(table, index.forget())

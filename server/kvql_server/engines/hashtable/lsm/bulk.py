@@ -98,6 +98,8 @@ class BulkLayer:
         self.revision = stack.revision + 1
         self.expired = store.expired(store.clock.now())
         self.temporary = bulk.temporary()
+        self.with_deletions: set[str] = set()
+        """The namespaces from which the commit deletes pairs."""
         self._folder = folder
         self._sections: list[Section] = []
         self._is_finished = False
@@ -361,5 +363,7 @@ class _Namespace:
             max(totals.longest, added.longest),
         )
         self._untouched -= removed.pairs
+        if changes.has_deletions:
+            layer.with_deletions.add(self._writes.namespace)
         if changes.first_expiry is not None:
             layer.expired = min(layer.expired, (changes.first_expiry, "", ""))

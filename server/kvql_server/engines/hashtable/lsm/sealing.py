@@ -50,6 +50,7 @@ class Changes(msgspec.Struct, array_like=True):
     first_expiry: int | None
     entries: dict[str, Entries]
     """By the names of the sections. An index is left out if it doesn't change."""
+    has_deletions: bool
 
 
 decode_changes: Final = msgspec.msgpack.Decoder(Changes).decode
@@ -71,7 +72,9 @@ def changes_of(
     entries = {section_name(index): changed_entries(index, before, after, now) for index in indexes}
     times = [end for end in set(writes.ends) if end is not None]
     history = encode_steps(olds, writes)
-    return Changes(history, _totals(before.present), _totals(after.present), min(times, default=None), entries)
+    removed = _totals(before.present)
+    added = _totals(after.present)
+    return Changes(history, removed, added, min(times, default=None), entries, added.pairs < len(writes))
 
 
 def _totals(pairs: PairColumns | WriteColumns) -> Totals:

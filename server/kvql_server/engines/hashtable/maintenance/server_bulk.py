@@ -133,7 +133,7 @@ class ServerHost:
         self._store.apply(list(_listed(late)), layer.meta, layer.revision)
         for index in layer.bulk.built:
             self._store.indexes.keep(index)
-        saver.resident.install(stack, [one.namespace for one in self.early(layer.bulk)])
+        saver.resident.install(stack, [one.namespace for one in self.early(layer.bulk)], layer.with_deletions)
         self._wal.log.skip(0, layer.revision)
 
     async def _in_worker(self, job: Callable[[], T]) -> T:

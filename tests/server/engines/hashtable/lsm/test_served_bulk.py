@@ -162,6 +162,30 @@ async def test_it_leaves_nothing_if_another_commit_is_in_its_way(namespace, kind
     engine.close_now()
 
 
+@pytest.mark.parametrize(
+    ("earlier", "write", "kind"),
+    [
+        ([], Put("a", "k05", 105), int),
+        ([Put("a", "new", 99), Delete("a", "new")], Put("a", "k05", 105), base.Conflict),
+        ([Put("a", "new", 99)], Delete("a", "new"), base.Conflict),
+        ([], Put("a", "new", 105), base.Conflict),
+    ],
+)
+async def test_an_open_transaction_can_still_rely_on_a_missing_key(earlier, write, kind):
+    engine = filled(Disk(), ManualClock())
+    snapshot = engine.snapshot()
+    for one in earlier:
+        commit(engine, one)
+    writes = SortedWrites("a", [WriteColumns.of([write.key], [write])].__iter__)
+    bulk = Bulk(Transaction((), (), "ann"), engine._store.revision, [writes], lambda: TemporaryFile(Quota(2**62)))
+    assert type(await engine.commit_bulk(bulk)) is int
+    snapshot.close()
+    guard = base.Absent("a", "new", since=snapshot.revision)
+    [outcome] = await engine.commit_many([Transaction([guard], [Put("a", "new", 1000)])])
+    assert type(outcome) is kind
+    engine.close_now()
+
+
 async def test_it_can_be_cancelled():
     engine = filled(Disk(), ManualClock())
     task = asyncio.ensure_future(commit_bulk(engine, lambda: task.cancel()))
