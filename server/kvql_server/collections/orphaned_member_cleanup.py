@@ -5,7 +5,7 @@ writes that pair directly.
 value of a head.
 
 In a namespace with collections, ``transaction.writing`` records every written key, and ``finish`` applies the rule at
-the end of the statement. Runs and the fast path do not get there, so they leave a statement that meets a
+the end of the statement. Batches of PUT and the fast path never call ``finish``, so they leave a statement that meets a
 head to the general path.
 """
 

@@ -1,7 +1,7 @@
 """Sort the *ties* of a sorted set: long members that have the same score and the same prefix.
 
-They are stored in the order of their digests, so a scan must see all of them before it returns the first. Of a large
-tie, only the places are kept, and the members are read again page by page.
+Such members are stored in the order of their digests, so a scan must see all of them before it can return the first.
+For a large tie, only the members' locations are kept in memory, and the members are read again page by page.
 """
 
 from __future__ import annotations

@@ -30,9 +30,10 @@ gets ``UPDATE shop SET n = n + 1 WHERE key = 'a'``, while an open transaction ha
 Inside BEGIN … COMMIT, step 3 tests the guards itself. Only this statement is undone and repeated, on a newer snapshot
 (``locking_and_retry``), and the lock stays until the transaction ends (``transactions``).
 
-Two kinds of write commit without ``lifecycle``: those on the ``fast_path``, and runs (``autocommit_writes``). The
-docstring of ``lifecycle.finish_write`` lists the writes that they accept. Every commit of a statement passes
-``commit_admission``. No frontend commits. Modules that only some statements need are loaded through ``on_demand``.
+Two kinds of write commit without ``lifecycle``: those on the ``fast_path``, and batches of PUT, UPDATE or UPSERT
+(``autocommit_writes``). The docstring of ``lifecycle.finish_write`` lists the writes that they accept. Every commit of
+a statement passes ``commit_admission``. No frontend commits. Modules that only some statements need are loaded through
+``on_demand``.
 """
 
 from kvql.support.stepping import step

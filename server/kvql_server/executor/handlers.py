@@ -35,8 +35,8 @@ class Handler(Struct, frozen=True):
     function: str
     commits: Literal["once", "run", "batches", "purge", "attempts"] = "once"
     """How a write commits outside BEGIN: once; for each statement of its request (``autocommit_writes``); for each
-    batch, if it has BATCHES (``batches``); once, followed by a wait for the erasure (``purging``); or in the first
-    attempt that finds an item (``popping``)."""
+    batch, if it has BATCHES (``commands.batches``); once, followed by a wait for the erasure (``commands.purging``);
+    or in the first attempt that finds an item (``commands.popping``)."""
 
     # steps around the function
     is_prepared: bool = False

@@ -1,5 +1,6 @@
-"""Start and stop a server. Only this package knows all the frontends.
+"""Start and stop a server. This is the only package that knows all the frontends.
 
-``running`` has the steps in their order. It opens the ``store``, creates the ``first_users``, and opens the ``ports``.
-``backup_process`` keeps a continuous backup running.
+Start with ``running``, which lists the steps in order: ``store`` opens the store, ``first_users`` creates the initial
+users, and ``ports`` and ``http_port`` start listening. ``backup_process`` keeps a continuous backup running, and
+``damage`` reports damaged files.
 """

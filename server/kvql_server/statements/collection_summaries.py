@@ -1,6 +1,7 @@
 """Replace the stored heads of collections in a result with their summaries, and add a notice.
 
-Inside a statement, a head keeps its mark, so that no write can copy it. It loses the mark only here.
+A *head* is the pair under a collection's key (see ``kvql_server.collections``). Inside a statement, it is marked so
+that no write can copy it. The mark is removed only here.
 """
 
 from __future__ import annotations

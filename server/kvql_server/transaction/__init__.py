@@ -1,23 +1,28 @@
-"""Carry out transactions on any storage engine. They are optimistic: only the executor knows of locks.
+"""Run transactions on any storage engine. They are optimistic: only the executor knows about locks.
 
 A transaction sees the pairs as they were when it began, and its own writes. When it commits, it gives the engine a list
 of everything that it has read: existing keys, missing keys, and ranges. If another commit has changed any of these, the
 engine writes nothing, and the commit fails. Each statement outside BEGIN … COMMIT has its own transaction.
 
-``Transaction`` has the calls that most statements need, and holds one object for each job. Each part uses only those
-above it in this list::
+Start with the class ``Transaction`` in this file. It has the calls that most statements need, and holds one object for
+each job. Each part uses only those above it in this list::
 
-    names      where the pairs of each namespace are, and which of its keys the user may use
-    snapshots  the committed pairs that the transaction sees
-    writes     the last write to each key, and the savepoints
-    guards     everything on which the transaction relies
-    reading    the snapshot with the own writes on top of it
-    writing    takes writes, and remembers those that must be checked
-    indexes    finds pairs by indexes, builds indexes, and checks unique ones
+    attribute  module             job
+    names      opened_namespaces  knows where each namespace's pairs are, and which keys the user may use
+    snapshots  snapshots          holds the committed pairs that the transaction sees
+    writes     write_set          holds the last write to each key, and the savepoints
+    guards     read_set           records everything that the transaction relies on
+    reading    reading            reads the snapshot, with the transaction's own writes on top
+    writing    writing            accepts writes, and remembers those that must be checked
+    indexes    index_use          finds pairs by indexes, builds indexes, and checks unique ones
 
 For example, ``UPDATE t SET n = n + 1 WHERE id = 7`` calls ``open``, ``get``, ``put`` and ``commit``. ``reading`` finds
-no own write, so it reads the snapshot and records the row's revision in ``guards``. ``writing`` checks the user's right
-and adds the new row to ``writes``. ``committing`` then gives the guards and the writes to the engine.
+that the transaction has not written the row, so it reads the snapshot and records the row's revision in ``guards``.
+``writing`` checks the user's privileges and adds the new row to ``writes``. ``committing`` then gives the guards and
+the writes to the engine.
+
+A large transaction spills its writes to a temporary file (``spilled``, ``spilled_batches``), and ``bulk_writes`` hands
+them to the engine. On the fast path, ``fast_path_reads`` and ``fast_path_transaction`` stand in for a full transaction.
 """
 
 from __future__ import annotations

@@ -1,5 +1,6 @@
-"""Record the writes that may have replaced or deleted a collection's head. ``collections.orphaned_member_cleanup``
-looks at them."""
+"""Record the writes that may have replaced or deleted a collection's *head*, the pair under its key.
+``collections.orphaned_member_cleanup`` then removes the members that are left behind.
+"""
 
 from __future__ import annotations
 

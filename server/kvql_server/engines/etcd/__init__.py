@@ -1,5 +1,7 @@
 """Keep the files of a store in etcd instead of a folder. The engine itself is the one in ``hashtable``.
 
+Start with ``files``, which stores the files as keys, and ``leadership``, which protects their writes.
+
 - ``address`` reads the URL of the store.
 - ``members`` sends calls to one member of the etcd cluster, and ``cluster`` to the first member that answers.
 - ``metrics`` reads the size of etcd's database where the usual call is only for the user root.

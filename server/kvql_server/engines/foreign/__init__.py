@@ -1,8 +1,9 @@
 """Use pairs that another database keeps, such as Redis. Such a database is called a *foreign store*.
 
-A foreign store is opened in the user's own process. The module ``engine`` makes a storage engine of it, so that the
-executor can read and write its pairs. It keeps only what KVQL needs to know of namespaces, and that in memory. To add
-another kind of store, write a class with the methods of :class:`ForeignStore`, and name it in ``engines.opening``.
+A foreign store is opened in the user's own process. Start with the module ``engine``, which wraps it as a storage
+engine, so that the executor can read and write its pairs. It keeps only what KVQL needs to know of namespaces, and that
+in memory. The subpackage ``redis`` is the store for Redis and Valkey. To add another kind of store, write a class with
+the methods of :class:`ForeignStore`, and name it in ``engines.opening``.
 
 Most databases can do less than KVQL's own engines: there are no snapshots, no history and no transactions, and pairs
 have no order. ``executor.foreign`` therefore refuses everything that it does not know to work.

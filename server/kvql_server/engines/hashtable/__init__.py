@@ -1,7 +1,7 @@
 """The default engine: hash tables in memory, a write-ahead log, and an LSM tree on disk.
 ``docs/internals/architecture.md`` has a picture, and ``docs/internals/format/`` describes the files.
 
-``engine.HashTableEngine`` is the only engine class. It owns these parts, and none inherits from another:
+Start with ``engine.HashTableEngine``, the only engine class. It owns these parts, and none inherits from another:
 
 - ``store``: the tables and the guards. It touches no file but to read layers.
 - ``wal``: the write-ahead log. Its docstring shows where a commit becomes durable.

@@ -3,10 +3,11 @@
 One collection, the log, orders all commits: a commit is the insert of the next record. Safety rests only on the unique
 number of a record, its *slot*. The sharded collections ``pairs`` and ``history`` are derived from the log afterwards.
 
-``records`` has the format, and ``database`` the calls that reach MongoDB through ``driver``. Each server keeps the
-newest records in its ``recent_log_cache``, which ``log`` fills. ``reading`` combines the window with the collections. A
-*draft* (``commit_validation``) judges guards and makes a group of commits, the ``sequencer`` appends it, and
-``applying`` writes the collections.
+Start with ``engine``, which implements the engine interface. ``records`` defines the format, and ``database`` the calls
+that reach MongoDB through ``driver``. Each server keeps the newest records in memory, as its *window*
+(``recent_log_cache``), which ``log`` fills. ``reading`` combines the window with the collections. To commit,
+``commit_validation`` checks the guards and combines commits into a group, ``sequencer`` appends the group to the log,
+and ``applying`` writes the collections.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Validate transactions against one revision, and combine their commits into a group.
 
-A draft notes every place and range that it has looked at. The sequencer refuses the group if a later record has
-written one of them, and the engine then makes a new draft. Until then, revisions are provisional, and times are 0.
+A ``Draft`` of the group records every key and range that it has read. The sequencer refuses the group if a later record
+has written one of them, and the engine then makes a new draft. Until then, revisions are provisional, and times are 0.
 """
 
 from __future__ import annotations

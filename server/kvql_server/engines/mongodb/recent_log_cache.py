@@ -1,7 +1,7 @@
 """Cache the newest records of the log in memory (the *window*), along with the statistics derived from all records.
 
-The collections contain every change up to ``floor``, and perhaps later ones. All later changes are in the window. To
-follow a record costs little, because only its places are indexed; its values are decoded when somebody needs them.
+The MongoDB collections contain every change up to ``floor``, and perhaps later ones. All later changes are in the
+window. Adding a record is cheap, because only its keys are indexed; its values are decoded on demand.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Decide whether a commit may go to the engine. Every way to write asks ``Admission``.
+"""Decide whether a commit may go to the engine. Every write path asks ``Admission``.
 
 A commit must meet four conditions, in this order:
 

@@ -7,6 +7,7 @@
 - ``bound_statements``, for a statement that a PostgreSQL client binds again;
 - ``embedded``, for a text that a program repeats on its own store.
 
-The last three give it to the gate in ``fast_path``. Inside a transaction, it runs through ``in_transaction``.
-``autocommit_writes`` chooses how PUT, UPDATE and UPSERT commit, and ``deferred_counters`` saves syncs for new ids.
+The last three pass the function to ``fast_path``, which is the place to start reading. Inside a transaction, the
+function runs through ``in_transaction``. ``autocommit_writes`` chooses how PUT, UPDATE and UPSERT commit, and
+``deferred_counters`` saves syncs for new ids.
 """

@@ -1,8 +1,12 @@
-"""Let a transaction accept newer versions of pairs if their changes don't affect it.
+"""Let a transaction accept newer versions of pairs that it has read, if the changes don't affect it.
 
-These are the record of a table with another comment, other views or other indexes; that of a table which the
-transaction does not write, with further foreign keys; and a parent that still has the referenced values. The guard then
-names the new revision, so any further change fails the commit.
+These changes are harmless:
+
+- A table has a different comment, different views or different indexes.
+- A table that the transaction doesn't write has additional foreign keys.
+- A parent row has changed, but still has the referenced values.
+
+The guard then names the new revision, so any further change fails the commit.
 """
 
 from __future__ import annotations

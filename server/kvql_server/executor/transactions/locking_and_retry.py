@@ -1,4 +1,5 @@
-"""Run the statements between BEGIN and COMMIT: lock what each has written, and repeat it if that has changed (ADR 47).
+"""Run the statements between BEGIN and COMMIT: lock the rows that each one has written, and retry the statement if
+another transaction has changed them (ADR 47).
 
 A statement first runs without locks. If its guards no longer hold when it has its locks, it is undone, and runs again
 on a newer snapshot. The two levels of isolation differ in when the snapshot may move, and in the guards that they keep.

@@ -1,7 +1,8 @@
 """Print the definitions of tables, indexes and views so that they keep their meaning under the reader's rules (ADR 46).
 
 A definition is stored with the dialect in which it was declared. DESCRIBE, SHOW CREATE TABLE and ``pg_catalog`` all get
-its text from ``printing.Printer``, and ``kvql copy`` and EXPORT get it from SHOW CREATE TABLE. The steps are:
+its text from ``printing.Printer``, and ``kvql copy`` and EXPORT get it from SHOW CREATE TABLE. Start with ``printing``.
+The steps are:
 
 1. ``expressions.to_syntax_tree`` turns a stored expression into a syntax tree. The query of a view is parsed from its
    text.

@@ -1,15 +1,21 @@
 """Compile the expressions of a statement to Python functions.
 
-A client sends an expression as a flat list of steps. The module ``decoding`` checks the steps and makes ``trees`` of
-them, and ``encoding`` writes steps. Apart from these and ``sql.costing``, no module reads the flat list. The ``binder``
-turns a tree into a ``typed_tree``, which the analyses read. It asks the class ``Builder`` for the type and the Python
-code of each node, which form an ``Item``. The class ``Scope`` finds out which column or field a name means.
+Start with ``binder`` and ``code_generator``. An expression goes through these stages:
 
-The module ``conditions`` translates comparisons and logic, ``calls`` functions, and ``value_operators`` all other
-operators. ``result_types`` has the rules for their types. The module ``comparands`` converts the constants of
-comparisons, and ``fields`` reads fields of JSON values. ``python_code_writer`` collects the Python code, and
-``batch_function_builder`` creates functions from it, which process many pairs at once. These functions call those in
-``runtime`` and ``library``.
+1. A client sends it as a flat list of steps. ``decoding`` checks the steps and builds a tree (``trees``), and
+   ``encoding`` writes steps. Apart from these two and ``sql.costing``, no module reads the flat list.
+2. ``binder`` turns the tree into a ``typed_tree``, which all analyses read. ``scope`` finds the column or field that a
+   name refers to.
+3. For each node, the binder asks ``code_generator.Builder`` for the type and the Python code, which together form an
+   ``Item``. ``conditions`` translates comparisons and logic, ``calls`` functions, and ``value_operators`` all other
+   operators. ``result_types`` has the rules for their types, ``comparands`` converts the constants of comparisons, and
+   ``fields`` reads the fields of JSON values.
+4. ``python_code_writer`` collects the code, and ``batch_function_builder`` turns it into functions that process many
+   pairs at once. The generated code calls the functions in ``runtime`` and ``library``.
+
+``access_path`` and ``index_predicates`` work out which keys and index entries a condition needs. Among the subpackages,
+``postgres`` applies PostgreSQL's typing rules, ``likely_mistakes`` warns about statements that probably don't do what
+was meant, and ``decompiler`` turns a request back into a syntax tree.
 """
 
 from kvql_server.sql.expressions.batch_function_builder import notices, page_function, test_function

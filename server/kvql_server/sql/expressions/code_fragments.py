@@ -1,5 +1,4 @@
-"""Define the class ``Item``, which holds the Python code of one operand of an expression, and limits for the length of
-this code."""
+"""Define ``Item``, the generated Python code for one operand of an expression, and the limits on its length."""
 
 from __future__ import annotations
 

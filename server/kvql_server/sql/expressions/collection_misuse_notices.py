@@ -1,4 +1,4 @@
-"""Add a notice to a statement that treats the summary of a collection as a document.
+"""Add a notice to a statement that treats a collection as a document, and so sees only its summary.
 
 The value of a list is ``{"collection": "list", "size": 2}``. So ``size < 10`` matches it, and ``email IS NULL`` does,
 too. Any statement gets the notice if it reads a field of a summary. A write also gets it if a condition on values has

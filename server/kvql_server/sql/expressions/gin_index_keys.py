@@ -28,7 +28,7 @@ from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.partial_indexes import column_of
 
 Part: TypeAlias = Callable[[Any], str]
-"""``index_terms.part``."""
+"""A function that encodes one value as a part of a term, as ``index_terms.part`` does."""
 
 VERSION: Final = 2
 """Increase this if a stored value gets other terms."""

@@ -1,4 +1,4 @@
-"""Find out which values a condition allows for fields of the JSON values, so that an index can find the pairs.
+"""Extract the predicates (*restrictions*) of a condition that an index on JSON fields can answer.
 
 A restriction is a part of the condition that must be TRUE for each matching pair, and that compares one field with
 constants, such as ``email = 'ann@example.com'``. The constants come from the typed tree, where they have the values

@@ -1,8 +1,8 @@
 """Decide from their values whether a deleted row and an inserted one are the same row, for both undo and PURGE.
 
-This is for moves without facts: those by a release before 0.6.0, and those by DELETE and INSERT. An undo links all rows
-with one ``fingerprint``, because a wrong link only skips a row more. An erasure cannot be undone, so PURGE looks for
-the one best partner.
+This is needed when the history doesn't record that a row moved to another key, because a release before 0.6.0 moved it,
+or a DELETE and an INSERT did. An undo links all rows with one ``fingerprint``, because a wrong link only skips a row
+more. An erasure cannot be undone, so PURGE looks for the one best partner.
 """
 
 from __future__ import annotations

@@ -1,9 +1,11 @@
-"""Compute the rows of a query. A plan is a tree of operators, each of which yields batches of columns.
+"""Execute query plans. A plan is a tree of operators, each of which yields its rows in batches of columns.
 
-``base`` has what all operators share. ``sources`` begins a plan, ``filter_limit_distinct`` filters and computes, and
-``joins``, ``subqueries``, ``aggregation``, ``sorting`` and ``windows`` do what their names say. Only ``evaluation``
-runs the code of expressions; all other operators read columns that are computed already.
+Start with ``base``, which defines what all operators share, and ``batches``. The leaves of a plan are in ``sources``
+and ``tables``. ``filter_limit_distinct`` has the simple row-by-row operators, and the main other ones are in ``joins``,
+``subqueries``, ``aggregation``, ``sorting`` and ``windows``. Only ``evaluation`` runs the code of expressions; all
+other operators read columns that are already computed. ``columnar`` has the vectorized implementations.
 
-An operator must let other requests run about once a millisecond, and count what it keeps in ``Operator.memory``. If
-that is too much, it uses a temporary file by ``spilling``. It can be run several times, as in a subquery.
+An operator must let other requests run about once a millisecond, and count the memory that it holds in
+``Operator.memory``. If it needs too much, it spills to a temporary file (``spilling``). An operator can be run several
+times, as in a subquery.
 """

@@ -1,4 +1,4 @@
-"""Operators that take rows one by one: filter, compute, limit, distinct, and the set operations."""
+"""The row-by-row operators: filter, projection, LIMIT, DISTINCT and the set operations."""
 
 from __future__ import annotations
 

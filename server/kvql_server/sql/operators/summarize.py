@@ -1,4 +1,4 @@
-"""Compute the rows of SUMMARIZE: for each column of a query, figures over all its rows."""
+"""Compute the result of SUMMARIZE: summary statistics for each column of a query."""
 
 from __future__ import annotations
 

@@ -1,7 +1,10 @@
 """Turn a query into a tree of operators.
 
-1. ``table_opening`` checks the rights on all namespaces of the statement, and opens them. Nothing after it reads the
-   store, so a thread can plan a long statement.
+Start with ``queries``, which plans the queries of a statement, and ``selects``, which plans one SELECT. Planning has
+these steps:
+
+1. ``table_opening`` checks the privileges on all namespaces of the statement, and opens them. Nothing after it reads
+   the store, so a thread can plan a long statement.
 2. ``sources`` and ``clauses`` bind the clauses of a query. ``binding`` turns each expression into a tree, for which
    ``names`` finds the sources of the columns. A subquery is planned when its expression is bound.
 3. ``selects`` lists the phases of a query, from the joins to LIMIT. ``aggregates_and_windows`` has those for aggregates
@@ -14,7 +17,7 @@
    in the other direction.
 6. ``plan_builder`` adds operators one after the other, and turns subqueries into joins.
 
-A write takes the same way: ``writes`` binds its clauses, ``assignment_targets`` reads the left sides of SET, and
+A write follows the same path: ``writes`` binds its clauses, ``assignment_targets`` reads the left sides of SET, and
 ``write_plans`` lists the phases.
 
 A query that needs only its first rows stops early, in one of three ways:

@@ -1,4 +1,5 @@
-"""Let a scan of MEMBERS OF read only some items of each list: by their positions, or the first ones in an order.
+"""Push conditions on positions, and ORDER BY with LIMIT, down into a scan of MEMBERS OF, so that it reads only some
+items of each list.
 
 The plan keeps its filter and its sort. So these choices change no answer, and other kinds of collections ignore them.
 """

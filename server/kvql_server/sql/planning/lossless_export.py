@@ -1,4 +1,6 @@
-"""Give an export the values that a result cannot express: JSON's null, and the months and days of an interval."""
+"""Preserve values in an export that an ordinary result can't express: JSON's null, and the months and days of an
+interval.
+"""
 
 from __future__ import annotations
 

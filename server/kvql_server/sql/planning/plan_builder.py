@@ -1,4 +1,4 @@
-"""Build a plan from its start, by adding one operator after the other."""
+"""Build a plan from the bottom up, by adding one operator after another."""
 
 from __future__ import annotations
 

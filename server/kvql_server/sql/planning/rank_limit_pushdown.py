@@ -1,4 +1,4 @@
-"""Let ``rank() OVER (ORDER BY …)`` get only the first rows, if a LIMIT or a condition needs no others."""
+"""Push a limit below ``rank() OVER (ORDER BY …)`` when a LIMIT or a condition needs only the first rows."""
 
 from __future__ import annotations
 

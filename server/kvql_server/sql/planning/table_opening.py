@@ -1,4 +1,4 @@
-"""Open all namespaces that a statement reads, however deep the query is that names them."""
+"""Open all the namespaces that a statement reads, including those in nested queries."""
 
 from __future__ import annotations
 

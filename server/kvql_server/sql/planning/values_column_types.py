@@ -1,4 +1,4 @@
-"""Give the values in a column of VALUES or of a set operation one type.
+"""Find a common type for each column of VALUES or of a set operation.
 
 KVQL's own rules do this only for enums.
 """

@@ -1,6 +1,8 @@
 """Read the pairs of one namespace by keys or by an index, sort lists of rows, and show plans.
 
-The example here is ``SELECT * WHERE email = 'ann@example.com'``, with an index.
+Start with ``pairs``, which reads only the keys that can satisfy a condition. ``sorted_rows`` sorts rows, and
+``explain`` builds the result of EXPLAIN. The steps below follow ``SELECT * WHERE email = 'ann@example.com'`` through an
+index.
 
 An index is a sorted list of *terms*, each with the key of its pair (ADR 32). A store in a folder also keeps it in
 layers.

@@ -1,7 +1,13 @@
-"""Show the catalog as the read-only namespaces of ``pg_catalog``, ``information_schema`` and ``sqlite_master``.
+"""Present the catalog as the read-only tables of ``pg_catalog``, ``information_schema`` and ``sqlite_master``.
 
-Their rows are computed from the records that a user may read, and kept (``catalog_cache``). The SQL engine does the
-rest. To add a namespace, declare it in ``layouts``. It is empty unless a function with ``rows_of`` fills it.
+Their rows are computed from the records that a user may read, and then cached (``catalog_cache``). The query engine
+reads them like any other rows.
+
+Start with ``objects``, which collects the objects that a user may see and gives each an OID. The module ``pg_catalog``
+turns them into rows, and ``standard`` does so for ``information_schema`` and ``sqlite_master``. ``built_in`` has the
+rows that are the same in every store, and ``functions`` the functions that read the catalog.
+
+To add a table, declare it in ``layouts``. It stays empty unless a function decorated with ``rows_of`` fills it.
 """
 
 from __future__ import annotations

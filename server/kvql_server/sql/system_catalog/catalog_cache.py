@@ -1,7 +1,7 @@
 """Cache each user's view of the catalog until a definition or a privilege changes.
 
-No statement invalidates anything. A kept ``Schema`` has a fingerprint of the records from which it was read, so it also
-notices rollbacks, undo, and the commits of other servers and programs.
+Statements never invalidate the cache explicitly. A cached ``Schema`` has a fingerprint of the records from which it was
+read, so it also notices rollbacks, undo, and the commits of other servers and programs.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Define the functions that return the rows of a view of the catalog. In PostgreSQL, these views are made from them."""
+"""Define the functions that return the rows of a system view. PostgreSQL builds these views on such functions."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Tell PostgreSQL's types of the columns and parameters of a statement, without running it.
+"""Infer the PostgreSQL types of a statement's columns and parameters, without running it.
 
-Expressions know their own types. ``parameters`` gives each parameter that of its place, and ``document_field_types``
-each field of documents that of its values. ``statements.read.described`` plans the statement for this.
+Start with ``statements.read.described``, which plans the statement for this purpose. Expressions already know their own
+types. ``parameters`` infers the type of each parameter from where it is used, and ``document_field_types`` infers the
+type of a document field from its stored values.
 """
 
 from __future__ import annotations

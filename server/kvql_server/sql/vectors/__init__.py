@@ -1,7 +1,8 @@
-"""Compute with whole columns of values, in numpy arrays.
+"""Evaluate expressions on whole columns of values, held in numpy arrays (vectorized execution).
 
-``kinds`` and ``dictionary`` hold values, ``documents`` reads them from pairs, ``concatenation`` joins them.
-``batch_expressions`` computes expressions, with the ``kernels``. ``numbering`` and ``ordering`` find equal values and
+Start with ``base``, which defines what all vectors share. ``kinds`` and ``dictionary`` hold the values, ``documents``
+reads them from pairs, and ``concatenation`` joins vectors. ``expression_compiler`` turns an expression into the nodes
+of ``batch_expressions``, which compute it with the ``kernels``. ``numbering`` and ``ordering`` find equal values and
 sort them.
 
 A result is always that of the code for single rows, in ``expressions``. Where arrays cannot give it, this code is

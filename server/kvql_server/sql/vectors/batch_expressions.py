@@ -1,4 +1,5 @@
-"""Compute expressions for whole batches. A *term* is a node of an expression, and takes the best way that it has.
+"""Compute expressions for whole batches. A *term* is a node of an expression, and uses the fastest method available to
+it.
 
 A term has no effects: it neither raises the errors of a query nor counts skipped rows. Instead, it marks such rows as
 *doubtful*, and the caller runs the code for single rows on them. The rows that decide about the notice that no

@@ -1,4 +1,4 @@
-"""Find the rows that cause the notices of ``library.surprises``.
+"""Pick a sample row for each notice about a surprising result (``library.surprises``) in vectorized execution.
 
 Millions of rows may cause the same notice. So the kernels compute all of them, and only the first such row, the
 *witness*, also goes to the code for single rows, which records it.

@@ -1,4 +1,8 @@
-"""Statements about namespaces, indexes, users, roles and rights.
+"""Execute the statements that manage definitions, users, privileges and the server.
+
+Each module handles one group of statements. Start with ``namespaces`` for a typical one. ``indexes`` creates and drops
+indexes, and ``dropped`` drops and restores namespaces. ``users``, ``roles`` and ``grants`` manage access, and
+``describing``, ``status`` and ``sessions`` report on the store and the server.
 
 ``statements.admin.tables`` changes the definitions. Its ``catalog_lookup`` finds them by their content, such as the
 sequences of a table, so that no step decodes the whole catalog. In a folder and in MongoDB, most changes of columns

@@ -1,8 +1,12 @@
-"""Enforce the constraints of tables, whatever statement or protocol writes.
+"""Enforce the constraints of tables, whichever statement or protocol writes to them.
 
-``single_row_checks`` has what depends on one row alone; ``write.pair_validation`` applies it. All that depends on other
-rows is done by ``checking`` at the end of each statement. Its look-ups leave guards, so one of two racing commits
-fails.
+Some rules depend on one row alone, and ``write.pair_validation`` applies them as the row is written: ``declared``
+checks the declared fields, and ``single_row_checks`` handles CHECK and generated columns.
+
+Rules that involve other rows, such as foreign keys, are enforced at the end of each statement by ``checking``, which is
+the place to start reading. Its lookups (``row_lookup``) leave guards, so one of two racing commits fails.
+``bulk_precheck`` and ``prepared_precheck`` recognize writes that can skip these checks, and ``violations`` builds the
+errors.
 """
 
 from __future__ import annotations

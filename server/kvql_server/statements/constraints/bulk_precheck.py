@@ -1,5 +1,6 @@
-"""Recognize whole pages of writes that need none of the cross-row checks in ``checking``. ``prepared_precheck`` does so
-for few rows."""
+"""Recognize whole pages of writes that need none of the cross-row checks in ``checking``. ``prepared_precheck`` does
+the same for the few rows of a prepared statement.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """Compare two states: SHOW DIFF.
 
-Each form of the statement finds the states to compare, and ``rows`` turns them into the result::
+Start with the module ``statement``. Each form of SHOW DIFF finds the states to compare, and ``rows`` turns them into
+the result::
 
     statement         FROM … TO: two namespaces, or one namespace at two times
     revisions         REVISION n TO m: every namespace before and after these commits

@@ -8,8 +8,10 @@ arguments are the statement's keys, constants and limits. In outline:
                                                     return Result([] if entry is None else [(total_of(entry),)])
 
 A function follows one rule: **it returns the plain result, or it changes nothing and raises** ``Unusual``, and then the
-general path runs the statement. So errors, hints and notices have one source, and a statement that can't be prepared
-is only slower. A query that reads too much for a function caches its tree of operators instead.
+general path runs the statement. So errors, hints and notices have one source, and a statement that can't be prepared is
+only slower. A query that reads too much for a function caches its tree of operators instead.
+
+Start with ``plan_cache``, and then read ``codegen``.
 
 - ``policy`` decides when to prepare a statement, and when to abandon its function.
 - ``plan_cache`` stores the functions and plans, and applies the policy.

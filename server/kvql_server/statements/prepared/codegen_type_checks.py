@@ -1,4 +1,6 @@
-"""Let prepared functions do the checks of ``operators.mixed_keys`` and ``scans.index_type_mismatches``."""
+"""Generate the checks with which a prepared function notices numbers that miss numeric strings in a hash table or an
+index (see ``operators.mixed_keys`` and ``scans.index_type_mismatches``).
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,8 @@
 The history knows only keys. A row is one or more *lives*: the states of one key from an insertion to a deletion. A key
 may have had other rows before and since, and these keep their history.
 
+Start with ``statement``, which runs these phases:
+
 1. ``statement`` finds the deleted rows that match, and deletes the present ones as DELETE does.
 2. ``row_lifetimes`` reads their lives. ``plan`` adds those of the same rows: from before a restored deletion, and from
    before a change of the primary key, which the facts of a row record. For rows without such a fact, ``moves`` compares

@@ -1,8 +1,8 @@
 """List the commits of a store: SHOW HISTORY.
 
-The engine keeps a history for each storage, and one for the definitions. ``merging`` joins them by revision.
-``history_visibility`` decides what the user may see, ``commits`` describes one commit, and ``condition`` tests WHERE,
-with the ``keys`` of a commit if it names them.
+Start with ``statement``. The engine keeps a history for each storage, and one for the definitions. ``merging`` joins
+them by revision. ``history_visibility`` decides what the user may see, ``commits`` describes one commit, and
+``condition`` tests WHERE, with the ``keys`` of a commit if it names them.
 
 ``sql.history.statement_text`` prints each request that writes, without its values. The text comes from the request, so
 a client cannot forge it, and a prepared statement prints it once. The engine keeps it with the history of each changed

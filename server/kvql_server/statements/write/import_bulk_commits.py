@@ -1,4 +1,4 @@
-"""Decide whether the store accepts a *load*: one write of IMPORT that joins many batches of rows.
+"""Decide whether IMPORT may write many batches of rows as one bulk commit, called a *load*.
 
 A load gets a bulk commit, which is several times faster than the commits of its batches. It must have the same result
 as these, and must disturb nobody. Otherwise it is refused without any effect, and the client sends the batches.

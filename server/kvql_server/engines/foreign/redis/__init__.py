@@ -1,4 +1,9 @@
-"""Read and write the pairs of a Redis or Valkey. Each of its databases is a namespace: ``db0``, ``db1`` and so on."""
+"""Use a Redis or Valkey server as a foreign store. Each of its databases is a namespace: ``db0``, ``db1`` and so on.
+
+Start with ``RedisStore`` in this file. ``link`` holds the connection, ``reading`` fetches pairs, and ``writing`` writes
+them atomically if they haven't changed since they were read. ``texts`` converts between Redis's bytes and KVQL's keys
+and values, and ``refusals`` translates error replies.
+"""
 
 from __future__ import annotations
 

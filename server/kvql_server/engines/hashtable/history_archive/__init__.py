@@ -1,12 +1,14 @@
-"""Keep the history of a folder in files of its own, the *archive*. ``docs/internals/format/history.md`` has the format.
+"""Keep the history of a store in separate files, the *archive*. ``docs/internals/format/history.md`` has the format.
 
-A *volume* has some successive steps of one namespace, sorted by key, with a list of them by revision. It is small
-enough to be written from memory, so a large commit fills several. MANIFEST lists the volumes. A journal has the steps
-after them.
+A *step* is one change to one pair. Each file, or *volume*, holds consecutive steps of one namespace, sorted by key,
+with a list of them by revision. It is small enough to be written from memory, so a large commit fills several. MANIFEST
+lists the volumes. The newer steps are in the in-memory journal.
 
 Suppose that revision 8 replaces ``a = 1`` with ``a = 2``. The journal gets a step with the old value. The next save
 writes ``a = 2`` to a layer, and the step to a volume. A read of ``a`` as of revision 7 finds the first step after 7,
 and returns its old value. When the history has ended, the volume is removed, and no layer has to change for this.
+
+Start with ``volume`` for the read path, and with ``keeper`` for the write path.
 
 - ``volume`` reads one volume, and ``encoding`` makes one.
 - ``reading`` has the list of the volumes, and ``searching`` finds steps and commits in those of a namespace.

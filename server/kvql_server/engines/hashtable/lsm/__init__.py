@@ -8,10 +8,12 @@ Suppose that the lower level has ``a`` to ``m`` in layer 1, and ``n`` to ``z`` i
 tombstone for ``c`` and a new ``p``, in layer 3. A look-up of ``c`` ends at the tombstone. One of ``q`` misses in layer
 3, and then reads one block of layer 2. A scan merges both levels, and takes the upper row if two have the same key.
 
+Start with ``file`` for a single layer, and then read ``levels`` and ``stack`` to see how layers combine.
+
 - ``file`` reads a layer, and ``writer`` writes one. ``output`` divides pairs among new layers.
 - ``stack`` reads the map and the saves since. ``levels`` reads one namespace or index from many layers.
 - ``stored_index`` reads and writes the entries of indexes.
 - ``bulk`` writes one large commit as layers.
-- ``choosing`` and ``erasure`` find the layers to merge, ``merging`` makes a step, and ``level_map_edits`` edits the
-  map.
+- ``choosing`` and ``erasure`` find the layers to compact, ``merging`` runs one step of the compaction, and
+  ``level_map_edits`` edits the map.
 """

@@ -254,7 +254,7 @@ _decode_expiry: Final = msgspec.msgpack.Decoder(list[tuple[int, str]]).decode
 
 
 class Outline(NamedTuple):
-    """The figures of a part of an index, which are kept in memory (see ``outlines``)."""
+    """The figures of a part of an index, which are kept in memory (see ``index_size_estimates``)."""
 
     marks: list[str]
     """Some entries, at equal distances."""

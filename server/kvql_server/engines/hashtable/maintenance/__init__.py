@@ -1,7 +1,7 @@
 """Decide when a store saves, merges and erases, and run that work.
 
-``scheduling_inputs`` describes the store as plain values. ``rules.next_job`` chooses a job from them, and touches no
-file. A *runner* carries the job out with the functions of ``persistence``:
+Start with ``rules``. Its function ``next_job`` chooses a job without touching a file, from the plain values with which
+``scheduling_inputs`` describes the store. A *runner* carries the job out with the functions of ``persistence``:
 
 - ``program`` runs it between two statements, within a budget of bytes. Among small writes, it spreads each step of a
   merge over many statements (``persistence.gradual``).

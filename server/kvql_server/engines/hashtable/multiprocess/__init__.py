@@ -15,6 +15,7 @@ later. If B has ``always``, it syncs the file itself before it applies such reco
 If the records are gone, because layers have replaced them, B reads the store again and swaps the new parts in. Open
 snapshots keep the old tables. If A dies while it has the lock, the next program repairs the end of the log.
 
-``following`` reads, ``writers`` has the lock WRITE, and ``manifest_lock`` the lock MERGE, under which upkeep and
-``bulk`` change MANIFEST. Call all of them from one thread at a time.
+Start with ``writers``, which defines ``Sharing`` and manages the lock WRITE. ``following`` reads the log.
+``manifest_lock`` manages the lock MERGE, under which maintenance and ``bulk`` change MANIFEST. Call all of them from
+one thread at a time.
 """

@@ -2,7 +2,7 @@
 when.
 
 There are two ways. ``checkpoints`` writes all pairs to one file, for etcd. ``layers`` writes only the changes, for a
-folder: its files are an LSM tree, and the changed pairs in the tables are the memtable.
+folder: its files are an LSM tree, and the changed pairs in the tables are the memtable. Start with ``layers``.
 
 Suppose that layer 1 has ``a = 1`` and ``b = 2``, and the log has the later commits ``a = 3`` and ``DELETE b``:
 

@@ -1,5 +1,6 @@
-"""Turn a request back into a syntax tree, which ``kvql.printer`` writes as text. The server never gets the text.
+"""Turn a request back into a syntax tree, which ``kvql.printer`` can print. The server never gets the original text.
 
-``statements`` and ``expressions`` reverse the compiler. One of the ``styles`` decides what becomes of values, names and
-long parts: a hint needs them all, and the history must have no value. ``spelling`` has the expressions that are shown.
+Start with ``statements``. It and ``expressions`` reverse the client's compiler. A style from ``styles`` decides what
+happens to values, names and long parts: a hint needs them all, whereas the history must not contain any values.
+``spelling`` handles expressions that are only displayed, as in EXPLAIN.
 """

@@ -1,8 +1,8 @@
 """Keep a write from replacing a JSON object or array with a concatenated string that was meant as JSON.
 
-``value || 'x'`` is a text, and is welcome in a result. In SET it would destroy the document. So there, a ``||`` whose
-result can become the new value is computed by ``glue``, which marks such a text. A new value is also marked if it is a
-constant text that spells JSON, or if a function may have put a joined text into it.
+``value || 'x'`` is a string, which is fine in a query's result, but in SET it would destroy the document. So there, a
+``||`` whose result can become the new value is computed by ``glue``, which marks such a text. A new value is also
+marked if it is a constant text that spells JSON, or if a function may have put a joined text into it.
 """
 
 from __future__ import annotations

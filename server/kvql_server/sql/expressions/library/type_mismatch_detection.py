@@ -1,4 +1,5 @@
-"""Find the rows in which a comparison is *doubtful*: it would have another result if its constant were converted.
+"""Detect comparisons between mismatched types, such as a number and a numeric string. A comparison is *doubtful* in a
+row if converting its constant would change its result.
 
 A *twin* of a constant is the value of another type that it spells: 10 for ``'10'``, TRUE for 1. A doubtful comparison
 keeps its result, but a notice reports it. A write fails if the comparison makes it change a pair.

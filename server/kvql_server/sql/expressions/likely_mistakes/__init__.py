@@ -1,7 +1,8 @@
 """Report *slips*: statements on documents that are valid, but probably do not do what the user meant.
 
 A slip keeps its result, and never fails. It gets a notice that counts the documents. The hint is the whole statement
-that was probably meant. Each kind has one module, with its rule, its message and its correction:
+that was probably meant. Start with ``base``, which has what all slips share. Each kind has one module, with its rule,
+its message and its correction:
 
 - ``replaced``: a document is replaced by a scalar or NULL.
 - ``absent``: an absent field makes SET store null.
@@ -13,8 +14,8 @@ that was probably meant. Each kind has one module, with its rule, its message an
 
 Take ``DELETE FROM users WHERE tags <> 'admin'``. The comparison meets ``["admin"]``, and counts a ``Compared`` in
 ``Skipped.types``. Each fast path leaves a row that counts there to the code for single rows, so all give the same
-notice. After the last row, ``reporting`` gets the statement's syntax tree from ``requests``, lets each slip mend it,
-and prints it.
+notice. After the last row, ``reporting`` gets the statement's syntax tree from ``decompiler.statements``, lets each
+slip mend it, and prints it.
 
 Most statements never import this package: their callers first make a cheap test.
 """

@@ -3,6 +3,10 @@
 The text comes from the request that runs, so a client cannot choose it. This happens before the request is checked: the
 printers must accept any message, and do little work for a large one. They name each field that they print, so that a
 new field of the protocol cannot bring a value into the text.
+
+Start with ``recorded`` in this file. ``writes`` prints the SQL statements that write rows, ``definitions`` those that
+change the schema, and ``copy_and_rename`` a COPY or RENAME of keys. ``shapes`` prints any request for
+``pg_stat_statements``.
 """
 
 from __future__ import annotations

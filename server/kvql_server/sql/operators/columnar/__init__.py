@@ -1,6 +1,11 @@
-"""Do the work of the operators that keep rows, for batches of vectors. This package imports numpy.
+"""Vectorized implementations of the operators that hold rows, such as grouping and sorting. This package imports numpy.
 
-An operator comes here if its first batch is columnar. Its rows, their order, and its errors are the same as with lists.
+An operator switches to this code if its first batch is columnar. Its rows, their order and its errors are the same as
+with lists.
+
+Start with ``batches``, which builds batches of vectors, and ``evaluation``, which computes expressions for them.
+``grouping``, ``aggregates``, ``joining``, ``sorting``, ``windows`` and ``subqueries`` do the work of the corresponding
+operators.
 """
 
 from kvql_server.sql.operators.columnar import (

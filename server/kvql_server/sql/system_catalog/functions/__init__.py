@@ -2,6 +2,9 @@
 
 ``planning.table_opening`` loads the catalog for a statement that names one of them. An object that the user may not see
 is treated as missing.
+
+Start with ``base``, which they all use. ``names`` converts between OIDs and names, ``definitions`` prints definitions
+and comments, and ``rights``, ``sizes`` and ``sessions`` report on privileges, sizes and other sessions.
 """
 
 from kvql_server.sql.system_catalog.functions import definitions, names, rights, sessions, sizes

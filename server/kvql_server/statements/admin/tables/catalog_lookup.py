@@ -1,7 +1,8 @@
 """Find records of the catalog by their content, such as the sequences of a table, without decoding all of them.
 
-A directory only adds what it sees, in any snapshot and in any transaction's own writes. So it needs no invalidation,
-but it also names records that do not match, or do not exist. The caller must read and check each of them.
+A ``Directory`` is an in-memory index of the records. It only ever adds what it sees, in any snapshot or in any
+transaction's own writes. So it needs no invalidation, but it also names records that do not match, or do not exist. The
+caller must read and check each of them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,5 @@
-"""Track which paths of one table are wrong, while ``readers`` visits the commits after a mistake in their order.
+"""Track which fields (*paths*) of one table hold wrong values, while ``readers`` visits the commits after a mistake in
+order.
 
 A path becomes wrong when the mistake changes it, or a commit that has read a wrong value. It becomes right again when
 a RESTORE repairs it. A client's lookup also takes into account that another write may have replaced it

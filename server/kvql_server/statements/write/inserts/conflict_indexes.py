@@ -1,4 +1,4 @@
-"""Find the unique indexes whose conflicts an INSERT handles: its *arbiters*."""
+"""Find the unique indexes that an ON CONFLICT clause covers. PostgreSQL calls them *arbiters*."""
 
 from __future__ import annotations
 

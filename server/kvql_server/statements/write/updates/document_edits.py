@@ -1,4 +1,4 @@
-"""Carry out the changes of UPDATE that can concern any number of places in a document: REMOVE, wildcards and FOR.
+"""Apply the parts of an UPDATE that can change any number of places in a document: REMOVE, wildcards and FOR.
 
 All paths refer to the old document. So all places are found before anything is changed, each with the object or
 array that contains it. Removals come last, because they move the items behind them.

@@ -1,7 +1,7 @@
 """Add a notice when SET replaces a fixed-width time string, as ``type=`` stores it, with the text of a TIMESTAMP.
 
-That text always has a zone, and no fraction of zero. Programs rely on it, and a namespace does not record that its
-documents are typed. So the result stays, with a doubt.
+The text of a TIMESTAMP always has a time zone, and omits a fraction of zero. Programs rely on that format, and a
+namespace doesn't record that its documents are typed. So the result is kept, and the user is warned.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Define each type of SQL in one record: how it is parsed, cast, printed, sorted, and sent to PostgreSQL's clients.
 
-``base`` has the class of the records, and each other module a family of types. ``of`` returns a record.
-``docs/internals/recipes.md`` explains how to add a type.
+Start with ``base``, which defines the class of the records, and then read a small family of types such as ``booleans``.
+The larger families include ``numbers``, ``texts``, ``times``, ``jsons`` and ``array_types``. The function ``of``
+returns the record of a type. ``docs/internals/recipes.md`` explains how to add a type.
 """
 
 from kvql_server.sql.expressions.library.types import (
