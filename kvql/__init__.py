@@ -50,19 +50,20 @@ The public modules::
     syntax                    reading and changing statements
     django, sqlalchemy_dialect, pygments_lexer   what other libraries load
 
-The way of a statement::
+The path of a statement through the client (``docs/internals/architecture.md`` follows it into the server)::
 
-    parser                    text becomes a tree, by the tables that Lark makes of the grammar (_gen)
-    ast, node, span           the tree; printer turns it into text again
-    compiler                  the tree becomes a request (v1, protocol)
-    client                    runs requests for a connection (_async, _sync); files adds IMPORT and EXPORT
-    transport                 carries them over gRPC, or to a store in this process
+    parser                    turns text into a syntax tree, using tables generated from the grammar (_gen)
+    ast, node, span           define the tree; printer turns it back into text
+    compiler                  turns the tree into a request (v1, protocol)
+    client                    runs the requests of a connection (_async, _sync); files adds IMPORT and EXPORT
+    transport                 sends them over gRPC, or to a store in this process
 
 Shared packages::
 
     values, language          types, names, functions and dialects
-    hints                     a failed statement's request in KVQL
-    hosts, support            web servers and forks; small tools
+    hints                     suggests the KVQL equivalent of a command meant for another database
+    hosts                     adapts to forks, signal handlers, uWSGI and gevent
+    support                   small utilities
 """
 
 from __future__ import annotations

@@ -32,6 +32,12 @@ from tools import collisions  # noqa: E402 - needs the path from above
 
 GRAMMAR: Final = ROOT / "grammar" / "kvql.lark"
 OUT: Final = ROOT / "kvql" / "_gen"
+PACKAGE: Final = '''"""Generated data for the parser and the client. Don't edit these files.
+
+``make grammar`` writes the parser's ``tables`` and the ``help`` for statements, from ``grammar/kvql.lark``.
+``make reference`` writes ``functions`` and ``types`` from the server's definitions, and ``topics`` from the manual.
+"""
+'''
 START: Final = "statement"
 STARTS: Final = [START, "postgres_statement"]
 
@@ -397,7 +403,7 @@ def main(arguments: list[str]) -> int:
         return 2
     tables = Tables(build())
     files = {
-        OUT / "__init__.py": '"""Files that ``make grammar`` generates. Do not edit them."""\n',
+        OUT / "__init__.py": PACKAGE,
         OUT / "kvql.lark": f"// Made by tools/make_grammar.py from grammar/kvql.lark. Never edit.\n{plain_grammar()}",
         OUT / "tables.py": write_tables(tables),
         OUT / "help.py": write_help(read_grammar()),

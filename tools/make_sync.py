@@ -38,7 +38,11 @@ WORDS: Final = (
 HEAD: Final = "# Made by tools/make_sync.py from {}. Never edit: run `make sync`.\n"
 # Let ruff sort imports of ``kvql`` as the project's own. Otherwise the order depends on whether ``kvql/_sync`` exists.
 KNOWN: Final = "--config=lint.isort.known-first-party=['kvql']"
-PACKAGE: Final = '"""The Database API of PEP 249 for threads. It is generated from ``kvql._async``."""\n'
+PACKAGE: Final = '''"""Synchronous connections and cursors, which follow the DB-API (PEP 249).
+
+``make sync`` generates this package from ``kvql._async``, so read and edit that package instead.
+"""
+'''
 
 
 def made(source: Path) -> str:

@@ -1,7 +1,11 @@
-"""The source of the Python API for asyncio and for threads.
+"""Connections and cursors of the Python API. This is the source of both the asyncio and the synchronous version.
 
-``make sync`` generates ``kvql._sync`` from this package. It removes ``async`` and ``await`` and renames ``AsyncCursor``
-to ``Cursor``. So write docstrings that fit both. Connections that several tasks share are in ``kvql.aio``.
+Start with ``connection`` and ``cursor``, which execute statements through ``kvql.client``. ``transaction`` implements
+``with`` blocks and their retries, ``script`` runs ``executescript``, and ``watch`` iterates over the changes to a
+namespace. The connection that several tasks can share is in ``kvql.aio``.
+
+``make sync`` generates ``kvql._sync`` from this package, by removing ``async`` and ``await`` and renaming classes such
+as ``AsyncCursor`` to ``Cursor``. The docstrings are copied too, so write them to suit both versions.
 """
 
 from kvql._async.connection import AsyncConnection

@@ -1,5 +1,8 @@
 # Made by tools/make_sync.py from kvql/_async/__init__.py. Never edit: run `make sync`.
-"""The Database API of PEP 249 for threads. It is generated from ``kvql._async``."""
+"""Synchronous connections and cursors, which follow the DB-API (PEP 249).
+
+``make sync`` generates this package from ``kvql._async``, so read and edit that package instead.
+"""
 
 from kvql._sync.connection import Connection
 from kvql._sync.cursor import Cursor, Description

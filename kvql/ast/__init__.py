@@ -1,4 +1,4 @@
-"""The syntax tree of a statement: the parser makes it, the printer turns it into text, the compiler into a request.
+"""The syntax tree of a statement, which the parser builds, and the printer and the compiler read.
 
 Each node of the tree is an immutable object. Nodes are equal if their contents are equal. ``span`` is the position of
 the node in the parsed text; it is None if a program created the node, and ``==`` and ``repr`` ignore it. Lists are
@@ -7,7 +7,9 @@ tuples. ``a OR b OR c`` is one ``Or`` with three terms, so that a long condition
 ``Statement`` and ``Expression`` are unions of all their classes. A ``match`` statement over one of them must end in
 ``assert_never``. Then the type checker reports each place that does not handle a new class.
 
-There is one module for each family of statements, as in the grammar. Import the classes from here: ``kvql.ast.Put``.
+There is one module for each family of statements, as in the grammar. Start with ``short_forms`` for statements such as
+PUT, or ``sql`` for SELECT and INSERT; the nodes inside them are in ``expressions``. The other families are
+``administration``, ``transactions`` and ``scripts``. Import the classes from this package, as in ``kvql.ast.Put``.
 """
 
 from typing import TypeAlias

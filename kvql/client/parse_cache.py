@@ -1,4 +1,4 @@
-"""Cache parsed statements, because programs repeat a few texts many times."""
+"""Cache parsed statements by their exact text, because applications run the same few statements many times."""
 
 from __future__ import annotations
 

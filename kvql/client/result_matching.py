@@ -1,4 +1,4 @@
-"""Find out which statement each result belongs to, when one request contains many statements."""
+"""Match each result to its statement, when a single request contains many statements."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Write many pairs in few commits, even if the store rejects some of them.
 
-A statement is refused as a whole. So it is split around the pair that its error names, or else in the middle, and the
-parts are sent in their order. Only a pair that fails alone counts as refused.
+The store rejects a statement as a whole. A failed batch is therefore split around the pair that the error names, or
+otherwise in the middle, and the parts are sent in order. A pair only counts as rejected if it fails on its own.
 """
 
 from __future__ import annotations

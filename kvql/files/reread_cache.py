@@ -1,4 +1,8 @@
-"""Let a statement read parts of a file again, while its memory stays bounded."""
+"""Let a statement read parts of a file a second time, using a bounded amount of memory.
+
+Bytes that the file contains as they are can be read from it again. Others, such as decompressed text, are saved in a
+temporary file. Rows that are already parsed may stay in memory, within one budget for the whole process.
+"""
 
 from __future__ import annotations
 

@@ -1,11 +1,16 @@
-"""Give a failed statement a hint that is a whole statement: the same request in KVQL.
+"""Recognise a command that was meant for another database, and suggest the equivalent KVQL statement as a hint.
 
-A translator knows one habit, such as the commands of Redis. It returns None for a text that is not its own, and raises
-``Untranslatable`` for a part that it does not know: to leave out an option or a condition could widen a write. Nothing
-here runs a statement; only the interactive prompt does, and only for an exact translation that reads. The parser's own
-hints (``kvql.parser.hints``) remain where no translator has an answer.
+Start with ``translation``, which chooses a *translator* and checks its answer with the parser. Each translator knows
+one language: ``redis``, ``mongosh``, ``etcdctl``, ``consul``, ``jq``, or ``sql`` for other SQL dialects.
+``short_forms`` corrects wrong guesses at KVQL's own short forms. The translators share ``reading`` to parse their
+input, and ``writing`` to quote their output.
 
-This module only decides whether to load the translators, because some errors are frequent in correct programs.
+A translator returns None for a text that isn't in its language. It raises ``Untranslatable`` if it doesn't understand
+some part of the text, because leaving out an option or a condition could make a write affect more data. If no
+translator has an answer, the parser's own hint stays (``kvql.parser.hints``).
+
+Nothing here runs a statement. Only the interactive prompt does, and only for an exact translation that doesn't write.
+This module just decides whether to load the translators, because some errors are frequent in correct programs.
 """
 
 from __future__ import annotations

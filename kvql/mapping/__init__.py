@@ -1,11 +1,14 @@
-"""A namespace as a dict.
+"""Use a namespace as a Python dict, through ``kvql.open`` or ``kvql.aio.open``.
 
-``store`` is the dict of ``kvql.open``, and ``aio_store`` that of ``kvql.aio.open``. Their statements are in
+Start with ``store``, which defines the synchronous dict; ``aio_store`` is the asyncio version. Their operations are in
 ``async_pairs``, from which ``make sync`` generates ``pairs``. ``backend`` and ``async_backend`` own the connections and
 the current transaction. ``coding`` chooses how values are converted, and ``any_keys`` escapes keys.
 
-``typed`` converts the objects of ``type=`` with the help of ``libraries``. ``comparison`` checks each write, and
-``drift`` checks each read against the class's description in ``layouts``. ``table_rows`` adapts the objects to a table.
+With ``type=``, the values are instances of a class. ``typed`` converts them, using msgspec or pydantic through
+``libraries``, and ``table_rows`` adapts them to a table. ``comparison`` checks each write, and ``drift`` checks each
+read against the description of the class in ``layouts``.
+
+The package ``queues`` implements ``store.queue``.
 """
 
 from typing import TYPE_CHECKING

@@ -1,6 +1,6 @@
 """Parse text into a syntax tree, and answer questions about text for editors and error messages.
 
-How a text becomes a tree, in the order of control flow:
+The stages below turn a text into a tree. Start reading at ``scripts``, and follow it into ``lalr_parser``.
 
 1. ``grammar/kvql.lark`` defines the language. ``tools/make_grammar.py`` lets Lark check it and compute the LALR tables,
    and writes them to ``kvql/_gen/tables.py``. At run time neither Lark nor the grammar file is needed. The tests
@@ -17,6 +17,8 @@ How a text becomes a tree, in the order of control flow:
 If a statement has a syntax error, ``trace`` parses it again, and records the words before the error. From this record,
 ``syntax_errors`` and ``hints`` make the error message, with the help of ``repair`` and ``open_quotes``. ``assist`` uses
 it for colours and completion in editors.
+
+The package ``dumps`` reads the dumps of PostgreSQL and SQLite.
 
 Positions count characters (code points). ``parse`` counts them from the start of the whole text, and ``parse_script``
 from the start of each statement. An error contains the text in which its position counts (``Error.source``).

@@ -1,7 +1,8 @@
-"""Make the error message for a statement with a syntax error (``docs/reference``).
+"""Build the error message for a statement that has a syntax error.
 
-The normal parser only says that a statement is wrong. So this module parses it again with ``trace``, which records the
-words before the error. This shows which words the grammar would have accepted. ``hints`` knows common mistakes.
+``lalr_parser`` only reports that a statement is wrong. This module therefore parses it again with ``trace``, which
+records the tokens before the error and shows which ones the grammar would have accepted. ``hints`` recognises common
+mistakes.
 """
 
 from __future__ import annotations

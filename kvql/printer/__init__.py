@@ -1,7 +1,8 @@
-"""Write a syntax tree as the text of a statement. Parsing this text gives an equal tree.
+"""Turn a syntax tree back into text. Parsing that text gives an equal tree.
 
-``words`` writes names, keys and values, and puts them in quotes where needed. ``expressions`` adds brackets only where
-the precedence of operators needs them. ``queries`` and ``statements`` write the clauses.
+Start with ``unparse`` in this module. ``statements``, ``queries`` and ``definitions`` write the clauses.
+``expressions`` adds brackets only where operator precedence requires them, and ``words`` writes names, keys and values,
+quoting them if necessary.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Let a fast path accept only the fields that it handles, in nodes of the syntax tree and in messages.
+"""Restrict a fast path to the fields of syntax nodes and messages that it supports.
 
-A fast path lists these fields, and leaves any other statement to the general path. So a clause that the language gets
-later is slower there, but never ignored.
+Each fast path lists these fields, and leaves any other statement to the general path. If the language gains a clause,
+statements that use it are slower, but the clause is never ignored.
 """
 
 from __future__ import annotations

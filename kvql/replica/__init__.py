@@ -1,9 +1,11 @@
-"""Keep a copy of a namespace in the memory of a program (ADR 65).
+"""Keep a copy of a namespace in an application's memory, so that reads don't have to go to the server (ADR 65).
 
-``copies`` has the pairs, and ``feed`` brings them the commits of a server. The gateway uses both in its event loop.
-``local_reads`` runs them in a thread for ``kvql.open(url, replica=True)``, and decides whether a read may use the copy;
-``pairs`` decodes its values. ``listeners`` calls the functions of ``Store.on_change``. ``threads`` lets both kinds of
-threads survive a fork. ``one_state`` helps ``dict(store)``.
+Start with ``copies``, which holds the pairs, and ``feed``, which applies the server's commits to them. The gateway runs
+both in its event loop. For ``kvql.open(url, replica=True)``, ``local_reads`` runs them in a thread and decides whether
+a read may use the copy, and ``pairs`` decodes the values.
+
+``listeners`` calls the ``Store.on_change`` callbacks, in another thread. ``threads`` restarts both kinds of thread
+after a fork, and ``one_state`` gives ``dict(store)`` a consistent view.
 
 Only ``listeners``, ``one_state``, ``options`` and ``threads`` can be imported without gRPC.
 

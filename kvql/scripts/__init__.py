@@ -1,6 +1,9 @@
 """Read and run scripts, for the shell and for ``executescript``.
 
-``reading`` turns a text or a file into statements; ``kvql check`` and ``kvql fmt`` use it, too. ``runner`` carries them
-out. It uses ``in_flight`` to match results with statements, ``variables`` for LET, and ``copy_rows`` for the rows of a
-dump. ``programs`` checks the script of a Python program before it runs.
+Start with ``runner``, which runs the statements of a script. It gets them from ``reading``, which ``kvql check`` and
+``kvql fmt`` use too. It relies on ``in_flight`` to match results to statements, on ``variables`` for LET, and on
+``copy_rows`` for the rows of a dump.
+
+For ``executescript``, ``programs`` checks the script before it runs, and ``pipelining`` decides which statements can be
+sent before the earlier results have arrived.
 """

@@ -1,4 +1,9 @@
-"""The dialect for SQLAlchemy, which finds it by an entry point: ``create_engine("kvql:///shop")``."""
+"""The SQLAlchemy dialect for KVQL. SQLAlchemy finds it through an entry point: ``create_engine("kvql:///shop")``.
+
+Start with the dialect class in this module. ``statements`` compiles SQLAlchemy's statements to KVQL, and ``fallbacks``
+executes those whose text can't be decided at compile time. ``column_types`` maps the types in both directions,
+``reflecting`` reads table definitions from ``pg_catalog``, and ``migrations`` supports Alembic.
+"""
 
 # mypy: allow-untyped-calls
 

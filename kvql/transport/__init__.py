@@ -1,11 +1,15 @@
 """Send requests to a server over gRPC, or to a store in this process.
 
-``Transport`` is the interface that clients use; ``wire`` implements it for servers, and ``local`` for stores in this
-process. ``request_batching`` decides which requests ``wire`` sends together, and which it repeats after a broken
-connection. ``target`` parses addresses, ``login`` gets tokens, and ``probe`` finds out why connecting failed.
-``reconnecting`` decides whether a server is gone, and how long to wait for it.
+Start with ``Transport`` in this module, which is the interface that clients use. ``wire`` implements it for servers,
+and ``local`` for stores in this process. The methods of ``local`` are coroutines too, but they only suspend for
+``kvql.aio``, so other callers don't need an event loop.
 
-The methods of ``local`` are coroutines, too, but suspend only for ``kvql.aio``, so that they need no event loop.
+- ``target`` parses addresses, ``login`` gets tokens, and ``probe`` finds out why connecting failed.
+- ``request_batching`` decides which requests ``wire`` sends together, and which it sends again after a broken
+  connection. ``reconnecting`` decides whether a server is gone, and how long to wait for it.
+- ``prepared`` and ``direct_calls`` are the fast path for repeated statements.
+- ``stream`` reads a large result, ``watch`` reads the events of a watch, and ``replica_stream`` reads those for a
+  replica. Each uses a gRPC call of its own.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Read a watch with whole pairs over the network, to keep a copy of a namespace (``kvql.replica.feed``)."""
+"""Read the stream of changes that keeps a replica up to date (``kvql.replica.feed``).
+
+The stream is a watch whose events contain whole pairs, including their revisions and expiry times.
+"""
 
 from __future__ import annotations
 

@@ -15,8 +15,9 @@ JSON         ``Json``               an object or an array, kept as text
 INTERVAL     ``timedelta``          in expressions only; see ``intervals``
 ===========  =====================  ==========================================================
 
-``types`` converts values from and to Python, and ``literals`` from and to text. ``limits`` checks them. ``times``,
-``intervals``, ``texts`` and ``json_text`` are for single types.
+Start with ``types``, which converts values to and from Python objects. ``literals`` converts them to and from text, and
+``limits`` checks them. ``times``, ``intervals``, ``texts`` and ``json_text`` each handle one type. ``sql_types`` lists
+the types that a statement can name, and ``differences`` compares two values for diffs and previews.
 """
 
 from kvql.values.intervals import interval_of, interval_text, parse_interval, to_interval_micros

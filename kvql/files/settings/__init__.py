@@ -1,7 +1,10 @@
-"""Read and write settings files, in which each top-level member is a pair.
+"""Read and write settings files, in which each top-level member becomes a pair.
 
-Libraries parse the files. The module of each format adds what their defaults lack: it changes no value without a
-remark, and quotes every text that it writes. ``rows`` serves IMPORT and queries, and ``writing`` serves EXPORT.
+Start with ``rows`` for IMPORT and queries, or with ``writing`` for EXPORT. The formats are in ``env_format``,
+``properties_format``, ``toml_format`` and ``yaml_format``.
+
+Libraries parse the files, and each format's module adds what their defaults lack: it quotes every string that it
+writes, and never changes a value without saying so. ``remarks`` collects these changes as notices.
 """
 
 from __future__ import annotations

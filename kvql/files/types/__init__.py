@@ -1,7 +1,9 @@
-"""Give the cells of a CSV file or a sheet their types.
+"""Infer the column types of a CSV file or a sheet, and convert its cells.
 
-``tables`` reads the table twice. The first time, ``survey`` counts what the cells of each column look like, and
-decides. The second time, ``columns`` converts them. ``numbers`` and ``times`` know the spellings. All work on whole
-columns of a block, and look at single cells only if a column is unusual.
-A query converts only the columns that it names.
+Start with ``tables``, which reads the table twice. On the first pass, ``survey`` counts what the cells of each column
+look like, and chooses the type. On the second, ``columns`` converts them. ``numbers`` and ``times`` recognise the ways
+in which numbers and times can be written.
+
+These modules work on a whole column of a block at once, and only look at individual cells if the column is unusual. A
+query only converts the columns that it uses.
 """

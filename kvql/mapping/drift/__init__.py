@@ -6,5 +6,6 @@ ignored and new fields get their defaults. But saving the object would drop the 
 - ``detection`` finds the differences. It runs for every read, so it first tries a check that runs in C.
 - ``changes`` works out what probably happened to the class: a field was added, removed or renamed.
 - ``statements`` writes the statement that makes the same changes to the stored data.
-- ``monitor`` combines these steps, and warns once about each difference.
+
+Start with ``monitor``, which combines these steps and warns once about each difference.
 """

@@ -1,8 +1,9 @@
-"""A table of jobs for Python: ``store.queue(name)``.
+"""Job queues for Python: ``store.queue(name)``. A queue is a table, and each operation is a statement on it.
 
-``async_jobs`` has the queue and its jobs, and ``async_batches`` works on several jobs at once. ``make sync`` generates
-``jobs`` and ``batches`` from them, and ``threads`` and ``tasks`` have the parts that differ.
+Start with ``async_jobs``, which defines the queue and its jobs. ``async_batches`` works on several jobs at once.
+``make sync`` generates ``jobs`` and ``batches`` from these two. The parts that differ between the versions, waiting and
+extending leases, are in ``threads`` and ``tasks``.
 
-``wrapping`` keeps the types of values that a column would change. ``table`` is what a queue shares with its jobs,
-``leases`` has the timing rules, and ``outages`` says which errors a worker waits out.
+``table`` holds what a queue shares with its jobs, and ``wrapping`` preserves the types of values that a JSON column
+would change. ``leases`` has the timing rules, and ``outages`` decides which errors a worker waits out.
 """

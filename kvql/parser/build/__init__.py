@@ -7,6 +7,10 @@ checks that the parameters of a builder have the names of these parts.
 
 The result of a builder must depend only on its arguments, because ``kvql.parser.shapes`` calls it again with other
 constants.
+
+Find your rule in ``grammar/kvql.lark`` first, and then its builder. Most builders are in ``literals``, ``expressions``,
+``calls``, ``queries``, ``statements`` and ``definitions`` (CREATE, ALTER and DROP). ``postgres`` has the ones that
+replace them under PostgreSQL's rules.
 """
 
 from __future__ import annotations

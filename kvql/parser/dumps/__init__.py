@@ -1,4 +1,5 @@
-"""Read scripts by the rules of PostgreSQL or SQLite, such as the output of ``pg_dump`` and ``.dump``.
+"""Read scripts that follow the rules of PostgreSQL or SQLite, such as the output of ``pg_dump`` and ``.dump``.
 
-``reader`` finds the statements and the rows of COPY. ``postgres`` and ``sqlite`` translate their own spellings.
+Start with ``reader``, which splits a script into statements and turns the rows of COPY into INSERTs. ``postgres`` and
+``sqlite`` translate the syntax that is specific to each system.
 """
