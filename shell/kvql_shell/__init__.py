@@ -1,7 +1,11 @@
-"""The shell and the script runner of KVQL. Both are ordinary clients.
+"""The ``kvql`` command: an interactive shell, a script runner and a few tools. It is an ordinary client.
 
-``main`` reads the ``arguments``, and opens the ``session``. The package ``scripts`` runs the statements of a text,
-``render`` turns their results into text, and ``display`` prints it.
+Start with ``main``, which parses the ``arguments``, reads the ``config`` and opens the ``session``. The package
+``scripts`` runs statements, ``render`` turns their results into text, and ``display`` prints it.
 
-At a terminal, ``prompt`` is the editor, and ``commands`` runs each entry: a statement, or a command of the shell.
+At a terminal, ``prompt`` is the line editor, and ``commands`` runs whatever the user enters: a statement, or one of the
+shell's own commands.
+
+``subcommands`` has the tools, such as ``kvql copy`` and ``kvql migrate``. ``script_check`` and ``script_format`` do the
+work of ``kvql check`` and ``kvql fmt``, and ``lsp`` offers both to editors.
 """

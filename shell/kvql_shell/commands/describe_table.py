@@ -1,4 +1,4 @@
-"""The commands ``\\d NAME`` and ``\\di``: describe a table for people, and list the indexes."""
+r"""The commands ``\d NAME`` and ``\di``, which describe a table and list the indexes."""
 
 from __future__ import annotations
 

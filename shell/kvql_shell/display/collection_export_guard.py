@@ -1,5 +1,8 @@
-"""Keep the summaries of collections out of the ``kvql`` output format, because importing them would store them as
-documents."""
+"""Keep the summaries of collections out of the ``kvql`` output format.
+
+A query returns a list or a set as a summary, such as ``{"collection": "list", "size": 2}``. Importing that output would
+store the summary as an ordinary document, without the members.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,6 @@
-"""The language server ``kvql lsp``, which needs the extra ``lsp``.
+"""The language server, ``kvql lsp``. It needs the ``lsp`` extra.
 
-``server`` speaks the protocol. ``features`` answers its requests with the shell's own code for colours, completion,
-help and formatting. ``diagnostics`` runs ``kvql check`` in a thread, and ``names`` offers the tables that it has found.
+Start with ``server``, which speaks the Language Server Protocol. ``features`` answers its requests with the shell's own
+code for highlighting, completion, help and formatting. ``diagnostics`` runs ``kvql check`` in a thread, and ``names``
+offers the tables that the check has found. ``text_positions`` converts offsets to the protocol's positions.
 """

@@ -1,4 +1,4 @@
-"""Convert between offsets in a text and the positions of the protocol."""
+"""Convert between character offsets and the Language Server Protocol's positions (a line and a UTF-16 column)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Show a hint next to the text at the prompt about how the statement continues."""
+"""Show how a statement can continue while the user types: its syntax, and any missing closing quote or ``;``."""
 
 from __future__ import annotations
 

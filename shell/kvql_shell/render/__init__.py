@@ -1,7 +1,13 @@
-"""The output formats. Each writes rows as they arrive, so that a result of any size takes little memory.
+"""Turn results into text. Each output format writes rows as they arrive, so even a large result needs little memory.
 
-``watch_events`` writes the events of a WATCH. ``messages`` has the lines for statements without rows. ``terminal_text``
-makes text from the database safe to show on a terminal.
+Start with ``write_rows`` in this module, which chooses the format: ``table``, ``vertical``, ``markdown``, ``raw``, or
+one of the file formats in ``kvql.files.writers``.
+
+At the prompt, ``screen_excerpt`` writes the part of a result that fits on the screen. It uses ``fitted`` for tables,
+and ``multiline_rows`` for a row that is too wide. ``changes``, ``differences`` and ``history`` show what has changed.
+
+``watch_events`` writes the events of a WATCH, and ``messages`` has the lines for statements that return no rows.
+``terminal_text`` makes text from the database safe to show on a terminal.
 """
 
 from __future__ import annotations

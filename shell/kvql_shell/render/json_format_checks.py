@@ -1,4 +1,4 @@
-"""Refuse statements whose results the formats ``json`` and ``jsonl`` cannot show."""
+"""Reject statements whose results can't be shown in the ``json`` and ``jsonl`` formats."""
 
 from __future__ import annotations
 

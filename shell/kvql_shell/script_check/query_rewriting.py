@@ -1,4 +1,7 @@
-"""Turn a statement that reads or writes rows into one that an empty store can check."""
+"""Rewrite a statement so that an empty store can check it.
+
+For example, a placeholder namespace replaces each file after FROM, and each parameter gets a dummy value.
+"""
 
 from __future__ import annotations
 

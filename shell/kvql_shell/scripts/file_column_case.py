@@ -1,7 +1,7 @@
-"""Let statements name the columns of the shell's target file in any case, as they can after FROM.
+"""Make column names case-insensitive when the shell has opened a data file, as they are for a file after FROM.
 
-The rows of that file are documents, whose fields differ in case. So a request gets the file's own spelling first.
-``value.city`` always means exactly this field.
+The file's rows are documents, whose field names are case-sensitive. Each request is therefore rewritten to use the
+file's own spelling. An explicit path such as ``value.city`` always means exactly that field.
 """
 
 from __future__ import annotations

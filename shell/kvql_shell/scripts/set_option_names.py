@@ -1,4 +1,4 @@
-"""Find a misspelled name after ``--set``, which would leave the value of a ``LET … DEFAULT`` in force."""
+"""Warn about a misspelled name after ``--set``, which would silently leave a ``LET … DEFAULT`` at its default."""
 
 from __future__ import annotations
 
