@@ -1,8 +1,7 @@
-"""Remember which pairs of a namespace with ``evict = TRUE`` were read. ``executor.limits.eviction`` explains the
-policy.
+"""Track which pairs of a cache (a namespace with ``evict = TRUE``) have been read, to decide which ones to evict.
 
-All this is only in the memory of one process, so a read writes nothing. Keys are kept as their hashes: a collision only
-lets a pair stay longer.
+``executor.limits.eviction`` explains the policy. The tracking is only in the memory of one process, so a read never
+causes a write. Keys are kept as hashes, because a collision merely lets a pair stay longer.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Check whether keys, names, values and times are allowed (docs/reference). The server does this for every
-request.
+"""Check that keys, names, values and times are valid. The server does this for every request.
 
-The keys of a request are joined to one string and checked together, because this is fast (about 0.1 µs for each key).
-Only if that fails is each key checked alone, to find the invalid one.
+For speed, the keys of a request are joined into one string and checked together, which takes about 0.1 µs per key. They
+are only checked one by one if that fails, to find the invalid key.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Describe what a write has done to one row. Undo and PURGE decide by these *facts*.
+"""Record what a write did to one row. Undo and PURGE base their decisions on this metadata, which is called *facts*.
 
-The values before and after a write do not show whether it has set a number to 11 or added 1 to it, nor that a new key
-continues an old row. So each put carries a short text (``docs/internals/format/log.md``), which the engine keeps with
-that step of the history and erases with it. The text has no value but the earlier key.
+The values before and after a write don't show whether it set a number to 11 or added 1 to it, or whether a new key
+belongs to an existing row. Each put therefore carries a short text (``docs/internals/format/log.md``), which the engine
+stores and erases together with that step of the history. The text contains no values, apart from the row's earlier key.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Detect the features of a request that need extra steps, without decoding its expressions."""
+"""Detect whether a request uses a feature that needs extra work, such as enums, sequences or collection members.
+
+The checks look at the protobuf message directly, without decoding its expressions.
+"""
 
 from __future__ import annotations
 

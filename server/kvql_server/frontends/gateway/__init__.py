@@ -1,9 +1,9 @@
-"""The gateway: serve public namespaces by HTTP, from a copy in memory.
+"""The gateway, which serves public namespaces over HTTP from a copy in memory.
 
-It is a client of the database, and a process of its own (``kvql-server gateway``). ``source`` follows the public
-namespaces and keeps ``copies`` of them. ``answers`` turns URLs into answers, and ``http`` sends them. ``memcached``
-keeps the values that nginx asks for in memcached.
+It is a client of the database, and runs as a separate process (``kvql-server gateway``, defined in ``command``). Start
+with ``source``, which follows the public namespaces and keeps ``copies`` of them. ``answers`` turns URLs into
+responses, and ``http`` sends them. ``memcached`` puts the values that nginx asks for into memcached.
 
-All of this runs in one event loop. A function without ``await`` is therefore never interrupted: between reading a pair
-and giving it to memcached, no change can arrive.
+Everything runs in one event loop, so a function without ``await`` is never interrupted. For example, no change can
+arrive between reading a pair and passing it to memcached.
 """

@@ -1,8 +1,15 @@
-"""Offer the store to clients as a gRPC service.
+"""Serve KVQL's own protocol, as a gRPC service (``docs/internals/protocol.md``).
 
-``call_interceptor`` receives each call, checks its token, and parses its message. ``calls`` handles logins and single
-requests, ``session`` handles streams of requests, and ``watches`` the stream of events of a WATCH.
-They pass requests to the package ``executor``, and encode the results with ``answers``.
+Start with ``session``, which serves the stream that carries most of a client's requests. Each request belongs to a
+*lane*, whose requests run in order (``request_queues``). The session passes them to the package ``executor``, and
+encodes the results with ``frontends.shared.answers``.
+
+- ``server`` creates the gRPC server. ``call_interceptor`` receives each call, checks its token and parses its message.
+- ``calls`` implements the service's methods, including logins. It leaves individual requests to ``single``, and the
+  events of a WATCH to ``watches``.
+- ``prepared`` keeps a session's prepared statements, and ``hand_over`` moves a large result to a call of its own.
+- On a standby server, ``forwarding`` passes calls on to the leader, and ``tunnels`` serves Redis and PostgreSQL
+  clients.
 """
 
 from kvql_server.frontends.grpc.calls import Service

@@ -1,5 +1,8 @@
-"""Keep the state of each lane (a sequence of requests that run in order): the requests that wait in it, its
-transaction, and whether it was stopped by an error."""
+"""Queue the requests of each lane of a gRPC session.
+
+A lane is a sequence of requests that run in order. Its state consists of the waiting requests, its transaction, and
+whether an error has stopped it.
+"""
 
 from __future__ import annotations
 

@@ -1,18 +1,18 @@
-"""Offer a store by HTTP and JSON, and serve the console (``docs/guides/http.md``, ADR 40).
+"""Serve the HTTP and JSON API, and the web console (``docs/guides/http.md``, ADR 40).
 
-A request passes through ``listener`` (the connection), ``guard`` (host and origin) and ``routes``. The routes get a
-``Caller`` from ``store_access`` for the request's credentials, and carry out statements with it. In a server it comes
-from ``served``; in ``kvql ui`` it comes from ``connected``. ``request_parts`` reads requests, and ``answers`` writes
-results.
+Start with ``routes``. A request reaches it through ``listener``, which accepts the connection, and ``guard``, which
+checks the host and origin. A route exchanges the request's credentials for a ``Caller``, and uses that to run
+statements. ``store_access`` defines this interface; ``served`` implements it for a server, and ``connected`` for
+``kvql ui``. ``request_parts`` reads requests, and ``answers`` writes results.
 
-This package needs the extra ``http``. This module imports nothing, so that a program can report a missing library.
+The body of a request is only read after its credentials have been checked. Each part of a response is only sent once
+its commits are on disk.
 
-The body is read only after the credentials are checked, and each piece of an answer is sent when its commits are on the
-disk.
+The console, in the folder ``console``, is a client of these routes. It consists of JavaScript modules that browsers
+load as they are. ``base`` has the requests, the values and ``el``, which builds every element from text. ``results``
+draws tables, charts and plans, ``views`` has the parts of the page, and ``app.js`` puts them together.
 
-The console is a client of these routes, in JavaScript modules that browsers load as they are. ``base`` has the
-requests, the values and ``el``, which builds every element from text. ``results`` draws tables, charts and plans,
-``views`` has the parts of the page, and ``app.js`` joins them.
+This package needs the ``http`` extra. This module imports nothing, so that a program can report a missing library.
 """
 
 from typing import Final

@@ -1,11 +1,16 @@
-"""Open a store in this process, without a server.
+"""Open an embedded store, which runs in this process without a server.
+
+Start with ``open_folder`` and ``LocalStore`` in this module, and then read ``session``, which runs statements with the
+server's own code, but without an event loop. ``shared`` holds the engine and the executor for all the sessions of a
+store. ``single_writer_lock`` makes writing transactions queue, ``time_slicing`` lets threads take turns, and
+``signal_reentrancy`` runs the statements of signal handlers. ``foreign`` opens another system's store, such as Redis.
 
 If a program opens the same folder several times, all its stores share one storage engine, which is closed with the last
-store. Several threads may use one store, but each needs a session of its own.
-Other programs can open the same folder: see ``engines.hashtable.multiprocess``.
+store. Several threads may use one store, but each needs its own session. Other programs can open the same folder too:
+see ``engines.hashtable.multiprocess``.
 
-This module imports little: the code that carries out statements is loaded with the first session. So the first prompt
-of the shell appears sooner.
+This module imports very little, so that the shell's first prompt appears sooner. The code that runs statements is
+loaded with the first session.
 """
 
 from __future__ import annotations

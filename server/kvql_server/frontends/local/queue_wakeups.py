@@ -1,4 +1,7 @@
-"""Remember when the next job of a queue is due, so that only one waiter of this process asks after a commit."""
+"""Remember when the next job in a queue is due, for all the workers in this process that are waiting for one.
+
+After a commit, only one of them then has to query the queue.
+"""
 
 from __future__ import annotations
 

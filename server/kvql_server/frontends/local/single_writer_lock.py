@@ -1,9 +1,11 @@
-"""Let only one transaction at a time write to a folder, so that transactions wait for each other instead of failing
-(ADR 47).
+"""Let only one transaction at a time write to an embedded store, so that the others wait instead of failing (ADR 47).
 
-A transaction takes the *write turn* with its first write. The turn is a lease in the page that all programs map: it
-ends with the transaction, with its process, or when the transaction is idle. Guards decide if it has ended early.
-A *firm* turn has no such limit, and also keeps the lock WRITE. Only a holder's signs of life need no store lock.
+A transaction takes this lock, the *write turn*, with its first write. The turn is a lease in the memory page that all
+processes share. It ends when the transaction or its process ends, or when the transaction is idle. If the lease ends
+early, optimistic validation (the guards) still decides whether the transaction can commit.
+
+A *firm* turn doesn't expire, and also holds the lock WRITE. The holder can renew its lease without the store's lock,
+but every other operation needs it.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
-"""Serve the clients of PostgreSQL, with version 3.0 of its protocol (``docs/guides/postgres.md``).
+"""Serve PostgreSQL clients, using version 3.0 of its protocol (``docs/guides/postgres.md``).
 
-``server`` accepts a client, and ``connection`` logs it in and moves its bytes. ``dialogue`` answers its messages: it
-makes ``prepared`` statements and ``portals``, and leaves SET, cursors and the like to ``commands``. ``session`` has the
-transaction, and calls the executor; ``statement_fast_path`` is the short way for repeated statements.
+``server`` accepts a client, and ``connection`` logs it in and transfers its bytes. Start reading at ``dialogue``, which
+answers the client's messages. It creates ``prepared`` statements and ``portals``, and leaves SET, cursors and the like
+to ``commands``. ``session`` holds the transaction and calls the executor. Repeated statements take the
+``statement_fast_path``, and ``auto_parameterization`` prepares simple queries that only differ in their literals.
 ``wire``, ``values``, ``rows`` and ``copy_formats`` do no I/O.
 
 These are the steps of ``INSERT INTO orders VALUES ($1, $2)``:

@@ -1,10 +1,10 @@
-"""Run a simple query as a prepared statement, if it differs from earlier ones only in its integers and texts.
+"""Run a simple query as a prepared statement if it differs from earlier ones only in its integer and string literals.
 
-Many drivers insert the parameters themselves. To parse, describe and compile each such text takes longer than to run
-it. A statement with parameters stands in only if it compiles to exactly the same request.
+Many drivers insert parameters into the text themselves. Parsing, describing and compiling each of these texts takes
+longer than running it. A parameterized statement is only substituted if it compiles to exactly the same request.
 
-The sessions of a user share these statements, and also the queries that have parameters of their own. Otherwise each of
-some hundred connections would have to parse and describe them again.
+A user's sessions share these statements, as well as the queries that already have parameters. Otherwise, each of
+hundreds of connections would have to parse and describe them again.
 """
 
 from __future__ import annotations

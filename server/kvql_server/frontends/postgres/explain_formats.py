@@ -1,7 +1,8 @@
-"""Show the stages of EXPLAIN as PostgreSQL's tree of nodes, in JSON, XML or YAML. Tools draw plans from these.
+"""Show the output of EXPLAIN as PostgreSQL's tree of plan nodes, in JSON, XML or YAML, so that tools can draw it.
 
-The names of nodes and fields are PostgreSQL's. A filter and a SELECT list are no nodes there, so they become fields of
-the node before them. KVQL has no model of costs: a cost is the estimated number of rows in a node and those below it.
+Nodes and fields have PostgreSQL's names. Filters and SELECT lists aren't nodes in PostgreSQL, so they become fields of
+the preceding node. KVQL has no cost model, so a node's cost is the estimated number of rows in it and the nodes below
+it.
 """
 
 from __future__ import annotations

@@ -1,23 +1,25 @@
-"""Offer the store to Redis clients, in the Redis protocol (RESP2 and RESP3).
+"""Serve Redis clients, using the Redis protocol (RESP2 and RESP3).
 
-``server`` is the entry point, and ``listener`` accepts connections. ``connection`` receives requests, which
-``requests`` has split into arguments, and sends the replies. ``session`` carries out the commands of a logged-in user
-with the package ``executor``, so all rules, rights and limits are those of KVQL. ``commands`` has the table of all
-commands. ``chains`` carries out pipelines, ``publishing`` and ``channels`` publish and subscribe, and the package
-``scripts`` runs Lua. The commands for collections read their arguments here, and leave the members to
-``kvql_server.collections``.
+``server`` is the entry point, and ``listener`` accepts connections. Start reading at ``connection``, which receives
+requests and sends the replies, and at ``commands``, the table of all commands. ``session`` runs a logged-in user's
+commands through the package ``executor``, so KVQL's rules, privileges and limits all apply.
+
+The commands are grouped by subject, in modules such as ``strings``, ``keys``, ``hashes``, ``lists``, ``sets``,
+``sorted_sets`` and ``streams``. Those for collections read their arguments here, and leave the members to
+``kvql_server.collections``. ``multi`` implements transactions, ``publishing`` and ``channels`` implement publish and
+subscribe, and the package ``scripts`` runs Lua.
 
 These are the steps of ``INCR visits``:
 
-1. ``frontends.redis.requests`` splits the received bytes into commands. ``connection`` finds ``INCR`` in the table of
-   ``commands``.
-2. ``frontends.redis.session`` gives its function to the executor, which calls it with a transaction and repeats it
-   after a conflict. Commands that only read share a transaction if they have arrived together; SETs without conditions
-   become one ``WriteCommand``. Short commands that only read, such as ``GET``, do without the executor: they cannot
-   conflict, wait or be cancelled. Other short commands of a pipeline form a *chain*, which ``executor.chains`` commits.
-3. The function reads and writes through ``frontends.redis.pairs``, which uses the rules and rights of KVQL's own
-   statements.
-4. The reply is sent when its commit is on the disk.
+1. ``requests`` splits the received bytes into commands, and ``connection`` looks up ``INCR`` in ``commands``.
+2. ``connection`` first offers the command to the fast path, ``short``. Commands that have arrived together go to the
+   engine in one call, each as a separate commit.
+3. If the fast path declines, ``session`` gives the command's function to the executor, which calls it with a
+   transaction and retries it after a conflict. Reads that have arrived together share a transaction, and consecutive
+   SETs without conditions become one ``WriteCommand`` (``set_command_batching``).
+4. On either path, the function reads and writes through ``pairs``, which applies the same rules and privileges as
+   KVQL's own statements.
+5. The reply is sent once its commit is on disk.
 
 A command such as BLPOP that finds nothing returns ``Blocked``. The session then waits in
 ``statements.watching.waiters``, without a transaction, and repeats the command when its key has changed.

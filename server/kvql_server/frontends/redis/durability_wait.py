@@ -1,5 +1,7 @@
-"""Let one task wait for the disk on behalf of the short replies of all connections. A task for each costs a fifth of a
-SET."""
+"""Hold back short replies until their commits are on disk, using one task for all connections.
+
+A separate task for each reply would add a fifth to the cost of a SET.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Recognize SETs without conditions. Many of them in a row become a run of UPSERTs."""
+"""Recognize consecutive SET commands without conditions, so that they can run as one batch of UPSERTs."""
 
 from __future__ import annotations
 

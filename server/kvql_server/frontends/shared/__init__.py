@@ -1,1 +1,10 @@
-"""The code that gRPC, HTTP, the Redis port and stores in process share: connections, logins, texts and answers."""
+"""The code that the front ends have in common: connections, logins, sessions, text statements and results.
+
+Start with ``backend``, which provides logins, the list of sessions, durability and the audit log to every protocol.
+``audited`` decides which requests go into that log.
+
+- ``listener`` accepts Redis, PostgreSQL and HTTP connections, and ``session`` is the base class for their sessions.
+  ``stream`` receives the bytes of Redis and PostgreSQL clients.
+- ``text_statements`` parses and runs the statements that arrive as text.
+- ``answers`` encodes a result as protobuf messages.
+"""

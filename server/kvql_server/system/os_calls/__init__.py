@@ -1,7 +1,7 @@
-"""The calls for files and locks that differ between operating systems. ``native`` has those of this system.
+"""File and lock operations that differ between operating systems. ``native`` has the ones for this system.
 
-Each system has a module that implements :class:`Calls`. A descriptor from it also works with ``os.close``, ``os.fstat``
-and ``open``. All calls raise OSError.
+Start with :class:`Calls`, which describes each operation; ``posix`` and ``windows`` implement it. The descriptors that
+they return also work with ``os.close``, ``os.fstat`` and ``open``. All operations report failure by raising OSError.
 """
 
 from __future__ import annotations

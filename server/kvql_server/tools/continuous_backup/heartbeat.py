@@ -1,6 +1,6 @@
-"""Write and read the heartbeat (the *sign*) of a backup's writer, and wait for it to stop.
+"""Write and read the heartbeat (the *sign*) of the process that writes a backup, and wait for it to stop.
 
-An idle store adds no points, so without the sign it would look like a lost one.
+An idle store adds no restore points, so without a heartbeat it would look like a store that has been lost.
 """
 
 from __future__ import annotations

@@ -1,5 +1,7 @@
-"""Keep the files that connect the folder of a store with a backup: a lock and a report for each URL, and the origin of
-a restored store."""
+"""Maintain the files in a store's folder that link it to its backups.
+
+There is a lock file and a report for each backup URL. A restored store also has a file that records where it came from.
+"""
 
 from __future__ import annotations
 

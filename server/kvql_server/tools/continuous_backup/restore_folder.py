@@ -1,7 +1,8 @@
-"""Prepare the folder of a restored store, so that no server opens the store before it is whole.
+"""Prepare the folder for a restored store, so that no server can open the store before it is complete.
 
-The work is done beside a new folder. An existing one may be the root of a new disk, which cannot be replaced, so then
-the work is done inside it. The next restore removes what a killed one has left.
+If the folder doesn't exist yet, the store is assembled next to it. An existing folder may be the root of a new disk,
+which can't be replaced, so the store is assembled inside it instead. If a restore is killed, the next one removes
+whatever it left behind.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Define the operations that a backup needs from its remote storage. ``in_folder`` and ``in_s3`` have them."""
+"""Define the operations that a backup needs from its remote storage. ``in_folder`` and ``in_s3`` implement them."""
 
 from __future__ import annotations
 

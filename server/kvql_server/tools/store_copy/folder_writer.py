@@ -1,4 +1,4 @@
-"""Write pairs as a new store in a folder. Its history begins with them."""
+"""Create a new store in a folder from the given pairs. The store has no history from before them."""
 
 from __future__ import annotations
 

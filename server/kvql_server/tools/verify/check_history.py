@@ -1,4 +1,7 @@
-"""Check every volume of a store's history. Without a damaged one, a history begins later; the pairs do not need it."""
+"""Check every volume of a store's history files.
+
+A damaged volume only shortens the history, because the current pairs don't depend on it.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Find the stored rows that break a constraint or a unique index.
+"""Find the stored rows that violate a constraint or a unique index.
 
-A store can have such rows if the meaning of an expression was corrected after they were written. They are no damage.
+A store can contain such rows if a release corrected the meaning of an expression after they were written. They don't
+count as damage.
 """
 
 from __future__ import annotations
