@@ -365,3 +365,30 @@ def test_only_the_binder_interprets_casts() -> None:
     server = ROOT / "server/kvql_server"
     found = [path for path in server.rglob("*.py") if re.search(r"OP_(TRY_)?CAST", path.read_text("utf-8"))]
     assert {path.relative_to(server).as_posix() for path in found} == allowed
+
+
+def lacks_a_map(package: Path) -> bool:
+    """Return whether a package has no docstring, or has three or more modules and names none of them in backticks."""
+    docstring = ast.get_docstring(ast.parse((package / "__init__.py").read_text("utf-8")))
+    if not docstring:
+        return True
+    modules = {path.stem for path in package.glob("*.py")} - {"__init__", "__main__"}
+    modules |= {path.parent.name for path in package.glob("*/__init__.py")}
+    named = {part for name in re.findall(r"`([\w.]+)`", docstring) for part in name.split(".")}
+    return len(modules) >= 3 and modules.isdisjoint(named)
+
+
+def test_the_docstring_of_every_package_is_a_map() -> None:
+    packages = [path.parent for path in product_files() if path.name == "__init__.py"]
+    assert [package.relative_to(ROOT).as_posix() for package in packages if lacks_a_map(package)] == []
+
+
+@pytest.mark.parametrize(
+    ("docstring", "is_found"),
+    [("", True), ("Read a file.", True), ("Start with ``renamed``.", True), ("Start with ``read``.", False)],
+)
+def test_a_package_without_a_map_is_found(tmp_path: Path, docstring: str, is_found: bool) -> None:
+    (tmp_path / "__init__.py").write_text(f'"""{docstring}"""\n')
+    for name in ("read", "write", "check"):
+        (tmp_path / f"{name}.py").touch()
+    assert lacks_a_map(tmp_path) == is_found
