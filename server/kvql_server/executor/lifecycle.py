@@ -3,12 +3,12 @@
 ``attempt`` has the steps, and ``run`` repeats them. The names in the request are resolved before, and only once,
 because one request can have many commits. A ``Scope`` carries out the steps that depend on the transaction:
 
-    scope                   for                     begin               lock    commit
-    Reading                 a read outside BEGIN    a snapshot          no      no
-    autocommit.Autocommit   a write outside BEGIN   a new transaction   yes     yes
-    autocommit.DryRun       DRY RUN outside BEGIN   a new transaction   no      no
-    blocks.Attempts         a write inside BEGIN    the open one        yes     left to COMMIT
-    in_block.Unlocked       the rest inside BEGIN   the open one        no      left to COMMIT
+    scope                              for                     begin               lock    commit
+    Reading                            a read outside BEGIN    a snapshot          no      no
+    autocommit.Autocommit              a write outside BEGIN   a new transaction   yes     yes
+    autocommit.DryRun                  DRY RUN outside BEGIN   a new transaction   no      no
+    locking_and_retry.Attempts         a write inside BEGIN    the open one        yes     left to COMMIT
+    in_explicit_transaction.Unlocked   the rest inside BEGIN   the open one        no      left to COMMIT
 
 SELECT … FOR UPDATE counts as a write here.
 """
