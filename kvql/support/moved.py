@@ -15,6 +15,7 @@ NEW_NAMES: Final = {
     "kvql.client.dict_values": "kvql.mapping.values",
     "kvql.client.doubts": "kvql.client.result_warnings",
     "kvql.client.messages": "kvql.client.result_matching",
+    "kvql.client.shield": "kvql.hosts.signals",
     "kvql.client.texts": "kvql.client.parse_cache",
     "kvql.codec": "kvql.protocol.codec",
     "kvql.commands": "kvql.protocol.commands",

@@ -6,6 +6,7 @@ from importlib import import_module
 import pytest
 
 import kvql
+from kvql.hosts import signals
 from kvql.support.moved import NEW_NAMES
 
 
@@ -22,6 +23,7 @@ def test_pickles_find_the_classes_by_their_released_modules():
     assert found("kvql.mapping", "Store") is kvql.Store
     assert found("kvql.aio_store", "Store") is kvql.aio.Store
     assert found("kvql.client.dict_values", "HistoryEntry") is kvql.HistoryEntry
+    assert found("kvql.client.shield", "Shield") is signals.Shield
 
 
 def test_a_moved_module_is_still_an_attribute_of_the_package(monkeypatch):
