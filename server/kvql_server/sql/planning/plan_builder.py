@@ -31,7 +31,7 @@ from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.conditional_subqueries import guards_in
 
 
-class _QuestionPlanner(Protocol):
+class QuestionPlanner(Protocol):
     """Plans the subquery of IN again so that it looks up single values. ``variants.Variants`` implements it."""
 
     def question(self, flow: Flow, rows: Subquery, outer: Sequence[Slot]) -> Question | None: ...
@@ -91,7 +91,7 @@ class Flow:
                 guard = None  # the expression would get another value
             outer = self.slots(subquery.children)
             rows = subquery.value
-            variants = cast("_QuestionPlanner | None", rows.variants)  # operators don't know about flows
+            variants = cast("QuestionPlanner | None", rows.variants)  # operators don't know about flows
             question = None if variants is None else variants.question(self, rows, outer)
             self.last = apply = Apply(self.last, rows, outer, guard)
             apply.question = question

@@ -22,14 +22,14 @@ from kvql_server.sql.planning import access, predicate_pushdown
 from kvql_server.sql.planning.clauses import Clauses
 from kvql_server.sql.planning.joining import Group, Joiner, Unit
 from kvql_server.sql.planning.names import Nest
-from kvql_server.sql.planning.plan_builder import Flow
+from kvql_server.sql.planning.plan_builder import Flow, QuestionPlanner
 
 _TABLES_MAX: Final = 6
 _ASKED_FREE: Final = 64
 _EXACT: Final = ("int8", "text", "uuid")
 
 
-class Variants:
+class Variants(QuestionPlanner):
     """The sources and conditions of a subquery before they are planned. ``outer`` has the slots of its outer values."""
 
     def __init__(self, context: Context, clauses: Clauses) -> None:
