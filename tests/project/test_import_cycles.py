@@ -127,9 +127,8 @@ def test_no_cycle_in_the_server_is_large_or_crosses_a_layer():
 @pytest.mark.parametrize("folder", ["kvql", "shell/kvql_shell"])
 def test_no_cycle_in_the_client_or_the_shell_is_large(folder):
     assert len(modules_in(ROOT / folder)) > 50
-    assert (
-        cycle_problems(ROOT / folder, has_layers=False) == []
-    )  # their contracts allow a few annotations across layers
+    # Their contracts allow a few annotations across layers.
+    assert cycle_problems(ROOT / folder, has_layers=False) == []
 
 
 @pytest.mark.long
