@@ -5,10 +5,10 @@ import shutil
 import pytest
 
 from tests.release import attributes, checking, downgrade
-from tests.release.catalog import Program
+from tests.release.catalog import PROGRAMS, Program
 from tests.release.differences import Difference, Step, accepted, between_runs, complaints
 from tests.release.edited_tests import edited
-from tests.release.releases import ROOT, newest_page
+from tests.release.releases import ROOT, commits, newest_page
 
 ROWS = " key | value\n-----+-------\n a   |     1\n(1 row)\n"
 UPGRADING = "# Upgrade\n\n## Breaks\n\n| a break |\n\n## Corrected results\n\n### SQL\n\n| sums are right |\n"
@@ -54,6 +54,11 @@ def test_an_entry_needs_its_row_in_the_newest_corrections(changes, count):
 def test_each_accepted_difference_has_its_reason():
     upgrading = newest_page().read_text(encoding="utf-8")
     assert complaints([], accepted(), upgrading, is_whole=False) == []
+
+
+def test_every_program_is_in_a_folder_that_the_check_reads():
+    folders = {path.parent for path in PROGRAMS.rglob("*.py")}
+    assert folders <= {PROGRAMS, *[PROGRAMS / version for version in commits()]}
 
 
 def test_only_unchanged_tests_with_unchanged_helpers_are_left_out():
