@@ -163,7 +163,7 @@ def _highest(table: Table, sequence: Sequence, entries: Iterable[Entry | None]) 
 
 
 async def settle_jumps(transaction: Transaction, call: Call) -> None:
-    """Before a commit, drop the pending jumps whose rows are gone, and add the others to the commit. Raise 40001 if
+    """Before a commit, drop the pending jumps that have left no trace, and add the others to the commit. Raise 40001 if
     another session has been given the same numbers.
 
     A COMMIT that writes a counter conflicts with any insert that slips in before it. So if all the numbers are in rows,
@@ -171,14 +171,31 @@ async def settle_jumps(transaction: Transaction, call: Call) -> None:
     for counter in await _jumping_counters(transaction, call, transaction.jumps):
         jumps = counter.jumps
         await _find_floors(transaction, call, counter, postpones=False)
-        jumps[:] = [jump for jump in jumps if counter.floor is not None and jump.cause <= counter.floor]
-        saves = not transaction.is_block or (any(jump.has_nextval for jump in jumps) and not transaction.read_only)
+        in_rows = [jump for jump in jumps if counter.floor is not None and jump.cause <= counter.floor]
+        if len(in_rows) < len(jumps) and not await _may_have_kept_numbers(transaction, call, counter):
+            jumps[:] = in_rows
+        is_outside_rows = len(in_rows) < len(jumps) or any(jump.has_nextval for jump in jumps)
+        saves = not transaction.is_block or (is_outside_rows and not transaction.read_only)
         with nullcontext() if saves else transaction.looking():
             is_free = not jumps or await _claim(transaction, counter, saves=saves)
         if not is_free and transaction.is_block:  # a single statement has guarded the counter since its start
             raise changed_error(f"the same numbers were taken from sequence {counter.name}", transaction)
         if saves:
             jumps.clear()
+
+
+async def _may_have_kept_numbers(transaction: Transaction, call: Call, counter: Counter) -> bool:
+    """Return whether the numbers of a jump may still be in use although its rows are gone, as in an archive table.
+
+    For a limited user, the answer is always no. Such a jump would work like ``setval``, and no review would show it.
+    """
+    account = call.lane.account
+    if not transaction.is_block or (account is not None and account.rows_max is not None):
+        return False
+    if any(jump.has_nextval for jump in counter.jumps):
+        return True
+    table = await table_of(transaction, counter.sequence.table) if counter.sequence.table else None
+    return table is None or any(storage != table.storage for storage in transaction.writes.writes)
 
 
 async def save_jumps(committed: Transaction, call: Call) -> None:

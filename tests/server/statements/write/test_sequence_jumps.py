@@ -78,6 +78,21 @@ def test_a_transaction_counts_above_its_own_rows_and_commits_the_jump(connect):
     assert insert(con) == 1033
 
 
+@pytest.mark.parametrize(
+    "work",
+    [
+        "SELECT nextval('orders_id_seq'); DELETE FROM orders WHERE id = 1000",
+        "INSERT INTO orders VALUES (DEFAULT, 'b'); INSERT INTO archive SELECT id FROM orders; DELETE FROM orders",
+        "INSERT INTO orders VALUES (DEFAULT, 'b'); ALTER SEQUENCE orders_id_seq OWNED BY NONE",
+    ],
+)
+def test_numbers_that_a_commit_may_have_kept_are_not_given_again(connect, work):
+    con = with_orders(connect())
+    con.execute("CREATE TABLE archive (id int PRIMARY KEY)")
+    con.executescript(f"BEGIN; INSERT INTO orders VALUES (1000, 'a'); {work}; COMMIT")
+    assert insert(con) == 1002
+
+
 def test_a_single_statement_commits_its_jump(connect):
     con = with_orders(connect())
     con.executescript("INSERT INTO orders VALUES (1000, 'a'), (DEFAULT, 'b'); DELETE FROM orders")
@@ -131,6 +146,11 @@ def test_a_commit_over_the_budget_leaves_the_sequence_alone(sessions, server_of)
             with pytest.raises(kvql.Error, match="limit"):
                 agent.execute("COMMIT")
             assert insert(admin) == 2
+            agent.executescript(
+                "BEGIN; INSERT INTO orders VALUES (1000, NULL); SELECT nextval('orders_id_seq');"
+                "DELETE FROM orders WHERE id = 1000; COMMIT"
+            )
+            assert insert(admin) == 3
             agent.execute(rows.format(1000))
             assert insert(admin) == 1002
     finally:
