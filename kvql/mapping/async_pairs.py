@@ -103,6 +103,10 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         """Run an operation that needs several statements in a transaction, and repeat it after a conflict."""
         return await self.transaction(retries=_RETRIES).run(work)
 
+    def _kvql_would_postpone_handlers(self) -> bool:
+        """Return whether ``_kvql_atomically`` would make a signal handler wait for a commit of its own."""
+        return False
+
     async def _rows(self, statement: str, parameters: Given = (), *, writes: bool = True) -> list[Row]:
         return await self._call(self._fetch_own, statement, parameters, False, writes=writes)
 
@@ -339,7 +343,8 @@ class AsyncPairs(ABC, OfTypes[V, K]):
     async def pop(self, key: K, default: Any = MISSING) -> Any:
         """Remove a pair and return its value. If several clients pop the same key, only one gets the value."""
         if self._has_decoder:  # the pair must stay if the decoder fails
-            values = await self._kvql_atomically(lambda _: self._take(key))
+            values = await self.__decode_and_remove(key) if self._kvql_would_postpone_handlers() else []
+            values = values or await self._kvql_atomically(lambda _: self._take(key))
         else:
             values = await self._take(key)
         if values:
@@ -347,6 +352,23 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         if default is MISSING:
             raise KeyError(key)
         return default
+
+    async def __decode_and_remove(self, key: K) -> list[V]:
+        """Pop without a transaction, so that a signal handler can interrupt a slow decoder and the pair stays.
+
+        Return nothing for a table, a view or a collection, or if the pair is missing or has changed meanwhile.
+        """
+        if not await self._call(_is_plain_namespace, self._namespace, writes=False):
+            return []
+        text = self._stored_key(key)
+        source = f"FROM {self._name} WHERE key = ?"
+        rows = await self._value_rows(f"SELECT value, key.revision {source}", [text])
+        if not rows or resembles_summary(to_python(rows[0][0])):
+            return []
+        [(stored, revision)] = rows
+        value = self._value_for(text, stored)
+        is_removed = await self._rows(f"DELETE {source} AND key.revision = ? RETURNING key", [text, revision])
+        return [value] if is_removed else []
 
     async def _take(self, key: K) -> list[V]:
         text = self._stored_key(key)

@@ -404,6 +404,10 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         run = super()._kvql_atomically
         return run(work) if self._kvql_backend.is_remote else signals.postponing(run, work, is_private=True)
 
+    def _kvql_would_postpone_handlers(self) -> bool:
+        backend = self._kvql_backend
+        return not backend.is_remote and signals.would_postpone() and not backend.is_in_transaction
+
     def _waiting_rows(self, statement: str, parameters: Given) -> list[Row]:
         self._kvql_backend.check_write()
         with self._kvql_backend.connection(writes=True) as connection, self._kvql_backend.waiting(connection):

@@ -287,6 +287,27 @@ def test_a_handler_runs_after_a_commit(on_disk, signal_in, all_are_long, number,
     assert results == [(300, 1)]
 
 
+def test_a_handler_interrupts_the_decoder_of_pop(tmp_path):
+    def decoder(value):
+        if value == "slow":
+            signal.raise_signal(signal.SIGUSR1)
+        return value
+
+    def save_and_stop():
+        store["checkpoint"] = 7
+        stop()
+
+    with kvql.open(tmp_path, decoder=decoder) as store:
+        store["job"] = "slow"
+        with handling(save_and_stop), pytest.raises(Stop):
+            store.pop("job")
+        assert sorted(store) == ["checkpoint", "job"]
+        with handling(lambda: store.set("job", "replaced")):
+            assert store.pop("job") == "replaced"
+            assert store.pop("checkpoint") == 7
+            assert store.pop("job", None) is None
+
+
 @pytest.mark.parametrize("operation", ["set", "incr", "pop"])
 def test_a_checkpoint_survives_the_exit_of_its_handler(target, signal_in, operation):
     with kvql.open(target, type=int) as store:
@@ -294,7 +315,8 @@ def test_a_checkpoint_survives_the_exit_of_its_handler(target, signal_in, operat
         signal_in(Transaction, "close")
         with handling(lambda: store.set("checkpoint", 7) or stop()), pytest.raises(Stop):
             getattr(store, operation)("n", 1)
-        assert (store["checkpoint"], store.get("n")) == (7, {"set": 1, "incr": 2, "pop": None}[operation])
+        # the signal arrives when pop has only read the value, so the pair stays
+        assert (store["checkpoint"], store.get("n")) == (7, {"set": 1, "incr": 2, "pop": 1}[operation])
 
 
 def test_a_handlers_calls_belong_to_the_open_transaction(target, signal_in):
