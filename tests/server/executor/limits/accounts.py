@@ -88,6 +88,12 @@ class Ports:
             return str(e)
         return None
 
+    def roll_back(self):
+        """End any open transaction. An HTTP request can't leave one behind."""
+        self.grpc.execute("ROLLBACK")
+        self.postgres.execute("ROLLBACK")
+        self.redis.execute_command("KVQL", "ROLLBACK")
+
 
 def newest(admin):
     return admin.execute("SHOW HISTORY LIMIT 1").fetchone()[0]

@@ -27,4 +27,7 @@ def open_ports(server):
 
 @pytest.fixture
 def ports(open_ports, admin):
-    return open_ports
+    yield open_ports
+    # A failed test may leave a transaction open, which would break the cleanup and the tests that follow.
+    open_ports.roll_back()
+    admin.execute("ROLLBACK")
