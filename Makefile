@@ -83,7 +83,7 @@ test: $(STAMP) ## Run the quick tests (under three minutes on two cores; needs n
 	@$(TESTS) -m 'not long' $(PYTEST)
 
 test-long: $(STAMP) ## Run the slow tests and those that need root, etcd, Redis, nginx or another program; ROTATION= repeats the selection from a CI run
-	@$(TESTS) -m long $(if $(ROTATION),--rotation=$(ROTATION)) $(PYTEST)
+	@$(TESTS) -m long $(if $(ROTATION),--rotation=$(ROTATION)) $(if $(BASE),--base=$(BASE)) $(PYTEST)
 
 test-all: $(STAMP) ## Run every test, as required before a release; PYTEST= passes paths or options to pytest
 	@$(TESTS) $(PYTEST)

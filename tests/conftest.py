@@ -41,6 +41,7 @@ os.environ.setdefault("KVQL_SERVER_LOCK_IDLE_S", "0.02")
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--golden-rewrite", action="store_true", help="write the golden transcripts anew")
     parser.addoption("--rotation", metavar="N", type=int, help="run only the third of the slow cases whose turn it is")
+    parser.addoption("--base", default="HEAD~", help="the commit with which --rotation compares, to find what changed")
     parser.addoption("--times", metavar="FILE", help="record the time of each case, and print the costliest tests")
 
 

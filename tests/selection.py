@@ -6,7 +6,8 @@ of a file with uncommitted changes, because any of them may have a new case or a
 
 With ``--rotation N``, as in CI, slow cases take turns: each N runs about a third of them, and three consecutive
 numbers cover them all. A test with a great many cases is spread over more turns. Old stores, the comparison with the
-last release and one test for each guarantee run every time.
+last release and one test for each guarantee run every time. The golden scripts run in at most half of their extra
+configurations, and the costly tests of the tests only take their turns if their subjects have changed since ``--base``.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from functools import cache
 
 import pytest
 
-from tests import recorded
+from tests import changed, recorded
 from tests.checkout import ROOT
 from tests.timing import is_marked
 
@@ -51,6 +52,45 @@ TURNS = 3
 TURN_TEST_S = 30.0
 """How much one turn spends on all the cases of one test. It still runs at least one of them."""
 IN_EVERY_TURN = ("tests/stores/", "tests/release/")
+GOLDEN_EXTRAS = (
+    "tests/golden/test_golden.py::test_with_bulk_commits",
+    "tests/golden/test_golden.py::test_in_memory_and_by_the_command",
+    "tests/golden/test_golden.py::test_beside_another_program",
+    "tests/golden/test_golden.py::test_the_same_over_tls",
+    "tests/golden/test_golden.py::test_over_tls",
+    "tests/golden/test_check_and_fmt.py::test_fmt_keeps_the_results",
+    "tests/golden/test_check_and_fmt.py::test_fmt_keeps_the_syntax_trees",
+    "tests/golden/test_check_and_fmt.py::test_what_runs_passes_check",
+    "tests/golden/test_check_and_fmt.py::test_what_runs_passes_check_without_its_tables",
+    "tests/server/engines/foreign/test_statements.py::test_golden_statements",
+    "tests/server/sql/scans/test_indexes.py::test_golden_scripts_answer_as_without_indexes",
+    "tests/server/sql/vectors/test_columns.py::test_golden_scripts_answer_as_without_columns",
+    "tests/server/statements/prepared/test_prepared.py::test_golden_scripts_that_are_prepared_at_once",
+)
+"""These tests repeat the golden scripts in other configurations, so even their fast cases take turns."""
+GOLDEN_TURNS = 2
+TESTS_OF_TESTS = {
+    "tests/server/engines/hashtable/test_mutants.py::test_the_fault_is_caught": (
+        "server/kvql_server/engines/",
+        "server/kvql_server/system/clock.py",
+        "tests/server/engines/",
+        "tests/server/statements/purging/test_files.py",
+        "tests/server/system/test_clock.py",
+    ),
+    "tests/server/engines/mongodb/test_run.py::test_a_planted_fault_is_noticed": (
+        "server/kvql_server/engines/mongodb/",
+        "tests/server/engines/mongodb/",
+    ),
+    "tests/server/sql/vectors/test_columns.py::test_the_comparison_finds_a_planted_fault": (
+        "server/kvql_server/sql/vectors/",
+        "server/kvql_server/engines/column_cache/",
+        "tests/server/sql/vectors/",
+        "tests/soak/columns.py",
+    ),
+    "tests/rights/test_planted_faults.py::test_the_fault_is_found": ("server/kvql_server/", "tests/rights/"),
+    "tests/postgres/test_postgres.py::test_a_planted_difference_is_noticed": ("tests/postgres/",),
+}
+"""The costly tests that plant a fault to see whether other tests find it, and the paths of their subjects."""
 PROOFS = ROOT / "docs/internals/proofs.md"
 _TEST_NAME = re.compile(r"^ *(?:async def |def |class )?([Tt]est\w*)(?:[(:]| =)", re.MULTILINE)
 
@@ -109,6 +149,15 @@ def _edited_files(root):
     return {root / name for name in names.split("\0") if name}
 
 
+def tests_with_unchanged_subjects(base):
+    """Return the tests of the tests whose subjects are the same as in the commit ``base``."""
+    try:
+        names = changed.changed_files(base)
+    except (OSError, SystemExit):  # git or the commit is missing, as in a shallow clone, so anything may have changed
+        return set()
+    return {test for test, subjects in TESTS_OF_TESTS.items() if not any(name.startswith(subjects) for name in names)}
+
+
 def _key(item):
     return recorded.Key(item.nodeid.partition("[")[0], is_marked(item))
 
@@ -161,7 +210,8 @@ class Selection:
                     item.add_marker(pytest.mark.costly)
                     item.add_marker(pytest.mark.long)
         if (rotation := config.getoption("--rotation")) is not None:
-            chosen = self._in_turn(items, rotation)
+            left_out = tests_with_unchanged_subjects(config.getoption("--base"))
+            chosen = self._in_turn([item for item in items if _key(item).test not in left_out], rotation)
             chosen |= self._for_guarantees(items, chosen, rotation)
             config.hook.pytest_deselected(items=[item for item in items if item not in chosen])
             items[:] = [item for item in items if item in chosen]
@@ -181,6 +231,8 @@ class Selection:
         chosen |= {item for item in items if item.nodeid.startswith(IN_EVERY_TURN)}
         for key, cases in _group([item for item in items if item not in chosen], _key).items():
             turns = turns_of(self._mean_s(key), len(cases))
+            if key.test in GOLDEN_EXTRAS:
+                turns = max(turns, GOLDEN_TURNS)
             # the hash spreads the tests with a single case over the turns
             first = (rotation + _stable_hash(key.test)) % turns
             chosen.update(_shuffled(cases)[first::turns])

@@ -39,3 +39,5 @@ jobs:
           init-shell: none
       - run: .ci/run install
       - run: .ci/run ${{ matrix.stages }}
+        env:
+          BASE: ${{ github.event.pull_request.base.sha || github.event.before }}

@@ -3,10 +3,11 @@
 import os
 import subprocess
 import sys
+from functools import partial
 
 import pytest
 
-from tests import recorded, selection, timing
+from tests import changed, recorded, selection, timing
 from tests.checkout import ROOT
 from tests.recorded import Key, Time
 
@@ -64,10 +65,39 @@ def test_the_guarantees_are_found():
     assert len(selection.guarantees()) > 100
 
 
+def test_the_listed_tests_and_subjects_exist():
+    for test in [*selection.GOLDEN_EXTRAS, *selection.TESTS_OF_TESTS]:
+        file, name = test.split("::")
+        assert f"def {name}(" in (ROOT / file).read_text(encoding="utf-8"), test
+    for test, subjects in selection.TESTS_OF_TESTS.items():
+        assert test.startswith(subjects), "a change to the test itself must select it"
+        assert [subject for subject in subjects if not (ROOT / subject).exists()] == []
+
+
+def test_a_test_of_the_tests_is_selected_only_by_its_own_subjects(monkeypatch):
+    monkeypatch.setattr(changed, "changed_files", lambda base: ["README.md", "tests/soak/columns.py"])
+    [selected] = selection.TESTS_OF_TESTS.keys() - selection.tests_with_unchanged_subjects("HEAD~")
+    assert selected.startswith("tests/server/sql/vectors/test_columns.py::")
+
+
+def test_nothing_is_left_out_if_the_base_is_unknown():
+    assert selection.tests_with_unchanged_subjects("0" * 40) == set()
+
+
 def run_pytest(folder, *options):
     command = [sys.executable, "-m", "pytest", "-q", "-c", ROOT / "pyproject.toml", f"--rootdir={folder}"]
     command += ["-p", "tests.conftest", folder, *options]
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+
+
+def collect(folder, *options):
+    lines = run_pytest(folder, "--collect-only", *options).splitlines()
+    return {line.partition("::")[2] for line in lines if "::" in line}
+
+
+def git(folder, command):
+    identity = ["-c", "user.name=a", "-c", "user.email=a@b"]
+    subprocess.run(["git", *identity, *command.split()], cwd=folder, env={"PATH": os.environ["PATH"]}, check=True)
 
 
 CONFTEST = """
@@ -103,9 +133,7 @@ cases = lambda count: pytest.mark.parametrize("n", range(count))
 
 @pytest.mark.long
 def test_every_case_is_quick_or_in_one_of_three_turns(tmp_path):
-    def collected(*options):
-        lines = run_pytest(tmp_path, "--collect-only", *options).splitlines()
-        return {line.partition("::")[2] for line in lines if "::" in line}
+    collected = partial(collect, tmp_path)
 
     def count(cases, start):
         return sum(case.startswith(start) for case in cases)
@@ -131,12 +159,40 @@ def test_every_case_is_quick_or_in_one_of_three_turns(tmp_path):
     (tmp_path / "tests/test_slow.py").write_text(IMPORTS + FILES["test_slow.py"] + added)
     assert collected("-m", "not long") == quick_cases | {"test_added"}
 
-    for command in ("init", "add .", "-c user.name=a -c user.email=a@b commit -m first"):
-        subprocess.run(["git", *command.split()], cwd=tmp_path, env={"PATH": os.environ["PATH"]}, check=True)
+    for command in ("init", "add .", "commit -m first"):
+        git(tmp_path, command)
     (tmp_path / "tests/test_slow.py").write_text(IMPORTS + FILES["test_slow.py"].replace("(9)", "(10)"))
     (tmp_path / "tests/stores/test_old.py").write_text(IMPORTS + FILES["stores/test_old.py"].replace("(3)", "(4)"))
     cases = collected("-m", "not long")
     assert (count(cases, "test_many["), count(cases, "test_slow["), count(cases, "test_opens[")) == (20, 10, 0)
+
+
+WITH_CUTS = """
+import pathlib
+from tests import changed, selection
+
+changed.ROOT = pathlib.Path(__file__).parent
+selection.GOLDEN_EXTRAS = ("test_cuts.py::test_extra",)
+selection.TESTS_OF_TESTS = {"test_cuts.py::test_fault": ("engine.py",)}
+"""
+
+
+@pytest.mark.long
+def test_a_rotation_halves_the_golden_extras_and_leaves_out_tests_of_unchanged_tests(tmp_path):
+    (tmp_path / "conftest.py").write_text(WITH_CUTS)
+    tests = "pytestmark = pytest.mark.long\n@cases(6)\ndef test_extra(n): ...\ndef test_fault(): ..."
+    (tmp_path / "test_cuts.py").write_text(IMPORTS + tests)
+    git(tmp_path, "init")
+    for name in ("first.py", "engine.py", "other.py"):
+        (tmp_path / name).touch()
+        git(tmp_path, "add .")
+        git(tmp_path, f"commit -m {name}")
+
+    even = collect(tmp_path, "--rotation=0")
+    odd = collect(tmp_path, "--rotation=1")
+    assert len(even) == len(odd) == 3
+    assert collect(tmp_path) - even - odd == {"test_fault"}
+    assert collect(tmp_path, "--rotation=0", "--base=HEAD~2") == even | {"test_fault"}
 
 
 @pytest.mark.long
