@@ -1,4 +1,4 @@
-"""Let all kinds of waits meet one failure together. Run as a program, print the table for the guide on transactions."""
+"""Let all kinds of waits meet one failure together. Run as a program, print the table for the page on testing."""
 
 import random
 import traceback

@@ -17,7 +17,7 @@ def _need_hosts():
 
 
 def test_the_manual_prints_the_table():
-    page = (ROOT / "docs/guides/transactions.md").read_text("utf-8")
+    page = (ROOT / "docs/internals/testing.md").read_text("utf-8")
     assert f"\n\n{table.markdown()}\n" in page, "paste the output of: python -m tests.network.table"
 
 
