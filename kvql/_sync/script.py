@@ -3,13 +3,14 @@
 
 from __future__ import annotations
 
+import math
 import os
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from operator import call
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
 from kvql import ast, errors
 from kvql.client.lane import TransactionState, located
@@ -33,8 +34,6 @@ _BATCH_LENGTH: Final = 1 << 19
 """The number of characters of the script that are read before their statements are sent."""
 _SHORT_LENGTH: Final = 500
 _SEEN_MAX: Final = 256
-_RESULTS_MAX: Final = 64
-"""The number of statements that run alone before the runner takes their results."""
 _UNCHANGED: Final = nullcontext()
 _TREE_LENGTH: Final = 32
 """The minimum length that is counted for a statement, because a syntax tree has no text."""
@@ -55,8 +54,19 @@ def execute(
     checked = programs.Checked(script, cursor.connection.namespace, columnar=allowed is Pipelined.WRITES)
     with cursor.connection._for_script() as connection:
         worker = call
-        runner = _Runner(_Session(connection, cursor, timeout, allowed, worker), checked, variables)
+        session = _Session(connection, cursor, timeout, allowed, worker)
+        if isinstance(script, str) and len(script) < _BATCH_LENGTH and session.start(checked, variables):
+            return
+        runner = _Runner(session, checked, variables)
         runner.run()
+
+
+class _Started(NamedTuple):
+    """The point at which the runner takes over a script from ``_Session.start``."""
+
+    flight: Flight
+    unsent: deque[Any]
+    unreported: list[Result | Error]
 
 
 class _Session:
@@ -74,6 +84,9 @@ class _Session:
         self._allowed = allowed
         self._seen: set[str] = set()
         """The texts of the first statements, to recognise those that the script repeats."""
+        self._is_as_written = False
+        """Whether each statement is known to be what KVQL's parser makes of its text."""
+        self.started: _Started | None = None
 
     @property
     def transaction_state(self) -> TransactionState:
@@ -85,11 +98,11 @@ class _Session:
         if not isinstance(pending[0], tuple):
             return False
         statement, source = pending[0]
-        # The last one may end the script, and the cursor then needs its complete result.
-        if len(pending) == 1 or not may_pipeline(statement, self._allowed, self.transaction_state):
+        # The last one may end the script, and the cursor then needs its complete result. In embedded mode, preparing
+        # a repeated statement is faster than pipelining it.
+        if len(pending) == 1 or (source in self._seen and self._connection._client.is_local):
             return True
-        # In embedded mode, preparing a repeated statement is faster than pipelining it.
-        return source in self._seen and self._connection._client.is_local
+        return not may_pipeline(statement, self._allowed, self.transaction_state)
 
     def _remember(self, source: str | None) -> None:
         if source and self.dialect is KVQL and len(self._seen) < _SEEN_MAX:
@@ -99,6 +112,8 @@ class _Session:
         """Return the text of a statement that may be repeated, because the client only prepares texts."""
         self._remember(source)
         if source is not None and source in self._seen and self.dialect is KVQL:
+            if self._is_as_written:
+                return str(source)
             with suppress(Error):  # a dump has its own syntax, and the runner rewrites the names of files
                 if self._connection._client.parse_one(source) == statement:
                     return str(source)
@@ -136,36 +151,62 @@ class _Session:
                     return
                 index += 1
 
-    def run_script(self, flight: Flight, parameters: Given) -> Iterator[tuple[int, Result | Error]]:
-        """Like ``run_many``, but only pipeline the statements for which that is safe."""
-        index = 0
-        for pending in map(deque, _batches(flight, _BATCH_LENGTH)):
-            while pending:
-                for outcome in self._wait(partial(self._send_next, pending, parameters)):
-                    yield index, outcome
-                    if isinstance(outcome, Error):
-                        return
-                    index += 1
+    def start(self, checked: programs.Checked, variables: dict[str, Any]) -> bool:
+        """Run a script that is in memory until it needs the runner. Return whether it has finished without it.
 
-    def _send_next(self, pending: deque[Any], parameters: Given) -> list[Result | Error]:
-        """Remove some statements from ``pending`` and run them. With time, each call costs two thread switches."""
+        Most scripts never need the runner, which takes long to set up, especially in a thread for time.
+        """
+        with checked.opener as text:
+            flight = ProgramFlight(text, columnar=checked.columnar)
+        flight.parameters = variables
+        pending = deque(next(_batches(flight, math.inf), ()))
+        self._is_as_written = True  # the flight stops at a statement with files, and at a change of the rules
+        outcomes = self._advance(flight, pending, variables or None) if pending else []
+        self._is_as_written = False
+        is_last = not pending and len(outcomes) == 1 and flight.held is None and flight.copy is None
+        if is_last and isinstance(result := outcomes[0], Result) and not result.notices:
+            self._take(result, flight.answered(result).statement)
+            return True
+        self.started = _Started(flight, pending, outcomes)
+        return False
+
+    def run_script(self, flight: Flight, parameters: Given) -> Iterator[Result | Error]:
+        """Run the statements of a flight, and yield the outcomes that the runner must see."""
+        batches: Iterable[deque[Any]] = map(deque, _batches(flight, _BATCH_LENGTH))
+        if (started := self.started) is not None:
+            self.started = None
+            batches = [started.unsent]
+            yield from started.unreported
+        for pending in batches:
+            while pending:  # the runner stops iterating at an error
+                yield from self._wait(partial(self._advance, flight, pending, parameters))
+
+    def _advance(self, flight: Flight, pending: deque[Any], parameters: Given) -> list[Result | Error]:
+        """Run ``pending`` statements until one has something to report or none is left. Return the latest outcomes.
+
+        The earlier ones bypass the runner, because each call from the runner costs two thread switches with time.
+        """
+        while True:
+            try:
+                if self._must_run_alone(pending):
+                    statement, source = pending.popleft()
+                    outcomes: list[Result | Error] = [self._execute(statement, parameters, source)]
+                else:
+                    outcomes = self._send_many(self._next_batch(pending), parameters)
+            except Error as e:
+                return [e]
+            if not pending or not all(map(_is_quiet, outcomes)):
+                return outcomes
+            for outcome in outcomes:
+                flight.answered(outcome)
+
+    def _next_batch(self, pending: deque[Any]) -> list[Any]:
+        """Remove the statements from ``pending`` that can be pipelined."""
         batch = []
         while pending and not self._must_run_alone(pending):
             batch.append(item := pending.popleft())
             self._remember(item[1] if isinstance(item, tuple) else None)
-        if batch:
-            return self._send_many(batch, parameters)
-        outcomes: list[Result | Error] = []
-        while True:
-            statement, source = pending.popleft()
-            try:
-                result = self._execute(statement, parameters, source)
-            except Error as e:
-                return [*outcomes, e]
-            outcomes.append(result)
-            needs_cursor = result.notices or isinstance(result.rows, Rows)
-            if needs_cursor or not pending or len(outcomes) == _RESULTS_MAX or not self._must_run_alone(pending):
-                return outcomes
+        return batch
 
     def _send_many(self, batch: list[Any], parameters: Given) -> list[Result | Error]:
         self._cursor._begin()
@@ -232,7 +273,12 @@ class _Session:
             client.dialect = before
 
 
-def _batches(statements: Iterable[Any], length_max: int) -> Iterator[list[Any]]:
+def _is_quiet(outcome: Result | Error) -> bool:
+    """Return whether the cursor can do without a result, unless it is the script's last one."""
+    return isinstance(outcome, Result) and not outcome.notices and not isinstance(outcome.rows, Rows)
+
+
+def _batches(statements: Iterable[Any], length_max: float) -> Iterator[list[Any]]:
     """Group statements into lists. With time, they are parsed here so that the event loop isn't blocked."""
     batch: list[Any] = []
     length = 0
@@ -277,12 +323,13 @@ class _Runner(Runner):
             self._show(self._pending)
 
     def flight(self) -> Flight:
-        flight = ProgramFlight(self, columnar=self._checked.columnar)
+        started = self.client.started
+        flight = ProgramFlight(self.text, columnar=self._checked.columnar) if started is None else started.flight
         self._outer_flight = self._outer_flight or flight
         return flight
 
     def results(self, flight: Flight) -> Iterator[tuple[int, Result | Error]]:
-        return self.client.run_script(flight, self.parameters or None)
+        return enumerate(self.client.run_script(flight, self.parameters or None))
 
     def execute(self, statement: ast.Statement, start: int, source: str) -> None:
         if len(self.texts) == 1:
@@ -302,7 +349,7 @@ class _Runner(Runner):
     def answer(self, statement: ast.Statement | None, result: Result) -> None:
         # With time, it would take too long to pass every result to the cursor's thread.
         self._pending = result
-        if result.notices or isinstance(result.rows, Rows):
+        if not _is_quiet(result):
             self._show(result, statement)
 
     def _show(self, result: Result, statement: ast.Statement | None = None) -> None:

@@ -230,7 +230,7 @@ _MAY_NAME_FILE: Final = re.compile(r"(?:from|using|summarize|describe)\b", re.IG
 def transfers(statement: ast.Statement) -> bool:
     """Return whether a statement is IMPORT, DRY RUN IMPORT or EXPORT."""
     inner = statement.statement if isinstance(statement, ast.DryRun) else statement
-    return isinstance(inner, ast.Import | ast.Export)
+    return isinstance(inner, (ast.Import, ast.Export))
 
 
 def has_files(statement: ast.Statement, source: str | None = None) -> bool:

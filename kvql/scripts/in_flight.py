@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvql import ast, errors
 from kvql.compiler.statements import has_files, transfers
@@ -74,9 +74,12 @@ Check = Callable[[ast.Statement], Error | None]
 """A function that returns an error for a statement that must not be sent, and None for all others."""
 
 
+_SCRIPT_COMMANDS: Final = (ast.Let, ast.SourceFile, ast.UseRules, ast.Skipped)
+
+
 def is_client_side(statement: ast.Statement) -> bool:
     """Return whether the client carries out a statement itself."""
-    return isinstance(statement, ast.Let | ast.SourceFile | ast.UseRules | ast.Skipped) or transfers(statement)
+    return isinstance(statement, _SCRIPT_COMMANDS) or transfers(statement)
 
 
 def _is_quiet(statement: ast.Statement) -> bool:

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING
 
 from kvql import ast, errors
 from kvql.parser import Parsed, parse
-from kvql.scripts.in_flight import Flight
+from kvql.scripts.in_flight import Flight, Interrupts
 from kvql.support.warning import raised_categories
 from kvql.values import sum_in
 
 if TYPE_CHECKING:
     from kvql.parser import Columns
-    from kvql.scripts.runner import Runner
+    from kvql.scripts.reading import Text
 
 
 class Pipelined(Enum):
@@ -61,10 +61,10 @@ def _is_constant(pair: ast.Pair) -> bool:
 
 
 class ProgramFlight(Flight):
-    """Iterates over the runner's current text. The last statement is never part of a series of PUTs."""
+    """Iterates over a text of ``executescript``. The last statement is never part of a series of PUTs."""
 
-    def __init__(self, runner: Runner, *, columnar: bool) -> None:
-        super().__init__(runner.text, runner.interrupt, runner.refusal, carry_on=False, columnar=columnar)
+    def __init__(self, text: Text, *, columnar: bool) -> None:
+        super().__init__(text, Interrupts(), lambda _: None, carry_on=False, columnar=columnar)
         self._items = self._looking_ahead(self._items)
 
     def _must_run_alone(self, statement: ast.Statement, source: str) -> bool:

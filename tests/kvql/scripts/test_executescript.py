@@ -349,6 +349,18 @@ async def test_statements_that_run_alone_share_a_thread_switch(monkeypatch) -> N
         assert (caught.value.statement, await con.get("a")) == (100, 150)
 
 
+async def test_only_a_script_with_something_to_report_needs_a_thread(monkeypatch) -> None:
+    threads = []
+    run = Worker.run
+    monkeypatch.setattr(Worker, "run", lambda worker, function: threads.append(function) or run(worker, function))
+    async with kvql.aio.connect(":memory:", autocommit=True) as con:
+        cursor = await con.executescript("PUT a 0, b x; UPDATE a (value + :n); SELECT value FROM main", {"n": 2})
+        assert (await cursor.fetchall(), threads) == ([(2,), ("x",)], [])
+        with pytest.warns(kvql.ResultWarning, match="skipped"):
+            cursor = await con.executescript("UPSERT a 5; UPDATE main SET value = 6 WHERE value > 1; PUT c 1; GET a, c")
+        assert (await cursor.fetchall(), len(threads)) == ([("a", 6), ("c", 1)], 1)
+
+
 def test_last_revision_includes_the_batches_of_an_abandoned_script(tmp_path: Path) -> None:
     with kvql.connect(tmp_path / "store", autocommit=True) as con:
         outcomes = con._client.run_many([(one, None) for one in kvql.parse("PUT a 1; DELETE a; PUT b 1; PUT c 1")])
