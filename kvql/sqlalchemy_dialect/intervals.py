@@ -6,13 +6,15 @@ too. Arithmetic needs and returns real intervals, the *native* form, so the comp
     at + :week           →  at + (? - TIMESTAMP '1970-01-01')
     until - at > :week   →  (TIMESTAMP '1970-01-01' + (until - at)) > ?
 
-An expression that uses only one form is left alone, and so are its indexes.
+An expression that uses only one form is left alone, and so are its indexes. So is SQL that the program has
+written by hand, such as ``literal_column()``, if its form is unknown.
 """
 
 # mypy: allow-untyped-calls
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from itertools import chain
 from typing import Any, Final
@@ -31,6 +33,8 @@ _NEEDING_INTERVALS: Final = frozenset(
 )
 _EPOCH: Final = "TIMESTAMP '1970-01-01'"
 _RETURNING_INTERVALS: Final = frozenset({"age", "make_interval", "justify_days", "justify_hours", "justify_interval"})
+_COLUMN_NAME: Final = re.compile(r'[\w."]+')
+_INTERVAL_TEXT: Final = re.compile(r"(?i)\s*(?:interval\s*'[^']*'(?:\s+\w+)?|'[^']*'\s*::\s*interval)\s*")
 
 
 class Converted(elements.ColumnElement[Any]):
@@ -60,6 +64,10 @@ def is_native(element: Any) -> bool:
     """Return whether an expression is known to give a real interval."""
     if isinstance(getattr(element, "type", None), postgresql.INTERVAL):
         return True
+    if (text := _raw_text(element)) is not None:
+        return _INTERVAL_TEXT.fullmatch(text) is not None
+    if _subtracts_unknown(element):
+        return False
     match element:
         case elements.BinaryExpression() if element.operator in ARITHMETIC:
             return has_stored_type(element) or (isinstance(element.type, types.NullType) and _has_duration(element))
@@ -77,13 +85,56 @@ def is_native(element: Any) -> bool:
 
 def is_stored(element: Any) -> bool:
     """Return whether an expression is known to give a duration as a timestamp."""
+    if _raw_text(element) is not None or _subtracts_unknown(element):
+        return False
+    if isinstance(element, functions.Function) and element.name.lower() not in CHOOSING:
+        return has_stored_type(element) and not is_native(element) and any(map(is_stored, element.clauses))
     if isinstance(element, elements.Cast) or not (sources := _sources(element)):
         return has_stored_type(element) and not is_native(element)
-    return any(map(is_stored, sources)) or (has_stored_type(element) and not any(map(is_native, sources)))
+    if any(map(is_stored, sources)):
+        return True
+    return has_stored_type(element) and not any(map(is_native, sources)) and not any(map(_is_opaque, sources))
 
 
 def is_duration(element: Any) -> bool:
     return is_stored(element) or is_native(element)
+
+
+def _raw_text(element: Any) -> str | None:
+    """Return the SQL of ``text()`` or ``literal_column()``, unless it is only the name of a column."""
+    if isinstance(element, elements.TextClause):
+        return element.text
+    if isinstance(element, elements.ColumnClause) and element.is_literal and not _COLUMN_NAME.fullmatch(element.name):
+        return element.name
+    return None
+
+
+def _is_opaque(element: Any) -> bool:
+    """Return whether an expression may give either form of a duration, whatever type SQLAlchemy has for it."""
+    if sources := _sources(element):
+        return any(map(_is_opaque, sources))
+    return _raw_text(element) is not None or _subtracts_unknown(element)
+
+
+def _is_unknown(element: Any) -> bool:
+    """Return whether nothing tells if an operand is a time or a duration."""
+    return isinstance(element.type, types.NullType) and not is_duration(element)
+
+
+def _subtracts_unknown(element: Any) -> bool:
+    """Return whether an expression subtracts what may be the epoch from a stored duration, to convert it by hand."""
+    is_difference = isinstance(element, elements.BinaryExpression) and element.operator is operators.sub
+    return is_difference and _is_unknown(element.right) and is_stored(element.left)
+
+
+def _adds_unknown(element: Any) -> bool:
+    """Return whether an expression adds a real interval to what may be the epoch, to convert it by hand."""
+    while isinstance(element, elements.Grouping | elements.Label):
+        element = element.element
+    if not isinstance(element, elements.BinaryExpression) or element.operator is not operators.add:
+        return False
+    operands = [element.left, element.right]
+    return any(map(_is_unknown, operands)) and not any(map(is_stored, operands))
 
 
 def _has_duration(binary: Any) -> bool:
@@ -121,7 +172,7 @@ def native(element: Any) -> Any:
 
 
 def stored(element: Any) -> Any:
-    return Converted(element, is_native=False) if is_native(element) else element
+    return Converted(element, is_native=False) if is_native(element) and not _adds_unknown(element) else element
 
 
 def in_one_form(operands: Sequence[Any]) -> list[Any]:
@@ -160,7 +211,7 @@ class IntervalCompiler(compiler.SQLCompiler):
         left, right = binary.left, binary.right
         # A program that subtracts the epoch from a stored duration converts it by itself.
         subtracts_time = binary.operator is operators.sub and isinstance(right.type, types.DateTime)
-        if binary.operator in ARITHMETIC and not subtracts_time:
+        if binary.operator in ARITHMETIC and not subtracts_time and not _subtracts_unknown(binary):
             left, right = native(left), native(right)
         elif operators.is_comparison(binary.operator):
             left, right = in_one_form([left, right])
@@ -237,7 +288,7 @@ class IntervalCompiler(compiler.SQLCompiler):
     def _note_assigned(self, table: Any, values: Mapping[Any, Any]) -> None:
         for target, value in values.items():
             column = table.c.get(target) if isinstance(target, str) else target
-            if has_stored_type(column) and is_native(value):
+            if has_stored_type(column) and is_native(value) and not _adds_unknown(value):
                 self._assigned |= {id(value)}
 
     def process(self, obj: Any, **kw: Any) -> str:

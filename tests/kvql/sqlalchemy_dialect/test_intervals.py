@@ -9,6 +9,7 @@ from sqlalchemy.dialects.postgresql import INTERVAL, insert
 
 HOUR = timedelta(hours=1)
 START = datetime(2026, 1, 1)
+EPOCH = sa.literal_column("TIMESTAMP '1970-01-01'")
 
 
 class Base(orm.DeclarativeBase):
@@ -42,6 +43,14 @@ def session():
         (sa.cast(Visit.until - Visit.at, sa.Interval), 5 * HOUR),
         (sa.cast(Visit.length, INTERVAL), HOUR),
         (Visit.at + (Visit.length - datetime(1970, 1, 1)), START + HOUR),  # as programs for 0.9 had to write it
+        (Visit.at + (Visit.length - EPOCH), START + HOUR),
+        (Visit.length - sa.func.to_timestamp(0), HOUR),
+        (Visit.length < EPOCH + (Visit.until - Visit.at), True),
+        (Visit.at + sa.literal_column("interval '1 hour'", sa.Interval), START + HOUR),
+        (Visit.at + sa.type_coerce(sa.text("'1 hour'::text::interval"), sa.Interval), START + HOUR),
+        (Visit.at + (Visit.length - sa.text("interval '1 hour'")), START),
+        (Visit.at + sa.literal_column("visits.stored_length", sa.Interval), START + HOUR),
+        (Visit.length == sa.literal_column("interval '1 hour'", sa.Interval), True),
     ],
 )
 def test_an_expression_returns_the_right_type(session, expression, expected):
