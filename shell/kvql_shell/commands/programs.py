@@ -24,6 +24,8 @@ from kvql_shell.render import PEOPLE, Format
 PIPE: Final = "\\|"
 _FORMATS: Final = {"jq": Format.JSONL}
 """The programs that need another format than tab-separated rows."""
+_READS_PAIR: Final = re.compile(r"""(?<![\w\]])\.(?:key|value)\b|\[\s*"(?:key|value)"|[{,]\s*(?:key|value)\s*[,}]""")
+"""A jq filter such as ``.value`` or ``{key, value}``, which needs the rows of a GET rather than only the values."""
 _PAGERS: Final = frozenset({"less", "more", "most", "pg", "pager", "pspg", "bat", "batcat", "ov", "moar"})
 _BEHIND_NAME: Final = re.compile(r"(SELECT\s.*\w)(\\(?:G|gx)\s*;?\s*)", re.IGNORECASE | re.DOTALL)
 """A query with a command directly behind a name, as in ``SELECT * FROM orders\\G``. No name contains a backslash."""
@@ -55,7 +57,8 @@ def started(command: str, output: Output) -> Iterator[Output]:
     output = replace(output, style=replace(output.style, color=False))
     if output.form in PEOPLE and not is_pager:
         form = _FORMATS.get(program, Format.TSV)
-        output = replace(output, form=form, style=replace(output.style, header=False), is_pipe=True)
+        reads_pair = form is Format.JSONL and _READS_PAIR.search(command) is not None
+        output = replace(output, form=form, style=replace(output.style, header=False), is_pipe=not reads_pair)
     output.out.flush()
     process = subprocess.Popen(command, shell=True, stdin=subprocess.PIPE)
     assert process.stdin is not None

@@ -7,6 +7,7 @@ import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final, TextIO, cast
 
 from kvql import ast, errors
@@ -16,6 +17,7 @@ from kvql.language.names import counted
 from kvql.result import Notice, Result
 from kvql.span import Position
 from kvql.support.visible import safe_data
+from kvql.values import Json
 from kvql.values.texts import shorten
 from kvql_shell.display.file_notices import FileNotices
 from kvql_shell.render import PEOPLE, Format, Row, Style, terminal_text, write_rows
@@ -27,6 +29,17 @@ if TYPE_CHECKING:
 
 _QUERIES: Final = (ast.Select, ast.ShowKeys, ast.ShowData, ast.ShowPrefixes, ast.ShowHistory, ast.ShowDiff)
 """Statements that change nothing and can have a very long result."""
+
+
+def _is_json(value: object) -> bool:
+    """Return whether jq can read a value in the raw format."""
+    if not isinstance(value, str):
+        return isinstance(value, Json | int | float | Decimal)
+    try:
+        Json.parse(value)
+    except Error:
+        return False
+    return True
 
 
 def colored(stream: TextIO) -> bool:
@@ -171,7 +184,11 @@ class Output:
                 rows = self.shown(declared, rows, self.form)
                 if self.form is Format.CSV and isinstance(statement, _QUERIES):
                     rows = documents.watch(names, rows)
-                form = Format.RAW if self.is_pipe and isinstance(statement, ast.Get) else self.form
+                form = self.form
+                if self.is_pipe and isinstance(statement, ast.Get):
+                    rows = list(rows)
+                    if form is not Format.JSONL or all(_is_json(row[-1]) for row in rows):
+                        form = Format.RAW
                 count = write_rows(form, names, rows, self.stream(), self.style, foot)
                 if self.terminal is not None:
                     self.out.flush()  # a full disk is an error
