@@ -23,6 +23,11 @@ _PAIRS = (
     "SELECT key, key.type, key.comment, key.updated_by, key.revision, key.created_at, key.updated_at, "
     "key.expires_at FROM {} ORDER BY key"
 )
+# AS OF shows an expired row until a commit removes it, and that moment depends on the kinds of commits
+_PAST = (
+    "SELECT key, value::text, key.version FROM {table} AS OF REVISION {revision} "
+    "WHERE key.expires_at IS NULL OR key.expires_at > now() ORDER BY key"
+)
 _QUERIES = """
 SELECT key FROM {table} WHERE n = 3 ORDER BY key
 SELECT key FROM {table} WHERE n BETWEEN 4 AND 100 ORDER BY key
@@ -208,8 +213,7 @@ class Player:
         for table in tables:
             seen[table] = self.read(table)
             seen[table]["metadata"] = [self._pair(*row) for row in self._con.execute(_PAIRS.format(table))]
-            past = f"SELECT key, value::text, key.version FROM {table} AS OF REVISION {before} ORDER BY key"
-            seen[table]["before"] = self._rows(past)
+            seen[table]["before"] = self._rows(_PAST.format(table=table, revision=before))
             steps = self._con.execute(
                 f"SELECT key, key.event, value::text, key.version, key.revision FROM HISTORY OF {table} "
                 f"WHERE key.revision > {before} AND key.event <> 'EXPIRE' ORDER BY key, key.revision"

@@ -190,6 +190,7 @@ class Call(Struct, eq=False):
         writes, usual = transaction.writes, _DEFAULTS
         writes.new_file = self.temporary_file
         writes.on_spill = self.work.prolong
+        writes.watches = self.watches
         if transaction.is_block:
             has_fewer = writes.writes_max < usual.transaction_writes_max
             writes.limits_spilled = has_fewer or writes.bytes_max < usual.transaction_bytes_max

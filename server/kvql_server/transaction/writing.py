@@ -140,17 +140,21 @@ class Writing:
                 return
         before = self._writes.bytes
         self._writes.add_new(list(map(Put, repeat(storage), keys, values, ends, facts or repeat(""))), keys, size)
-        if effect == INSERTED and self._prefers_log(len(keys)):
-            self._writes.weigh((before - self._writes.bytes) * 3 // 4)
+        if effect == INSERTED and self._discounts_inserts:
+            self._writes.discount(self._writes.bytes - before, delays_spill=self._prefers_log(len(keys)))
         self._note_page(namespace, keys, is_checked, effect)
 
+    @property
+    def _discounts_inserts(self) -> bool:
+        """Whether new pairs weigh only a quarter. A program's bulk commit can make the other transactions on the store
+        fail, so it should be rare between BEGIN and COMMIT."""
+        return self._is_block and self._writes.held is None and self._writes.new_file is not None
+
     def _prefers_log(self, count: int) -> bool:
-        """Return whether new pairs count only a quarter toward a spill. A program's bulk commit can make the other
-        transactions on the store fail, so it should be rare between BEGIN and COMMIT unless there are none."""
-        writes = self._writes
-        if not self._is_block or writes.held is not None or writes.new_file is None:
+        """Return whether the discount for new pairs delays the spill. It doesn't if nobody else uses the store."""
+        if not self._discounts_inserts:
             return False
-        is_small = count <= PAGE_WRITES and not writes.is_large  # so a short transaction asks nobody
+        is_small = count <= PAGE_WRITES and not self._writes.is_large  # so a short transaction asks nobody
         return is_small or not cast("BulkEngine", self._snapshots.engine).is_used_alone(1)
 
     async def put_rows(
@@ -435,9 +439,12 @@ class Writing:
             texts = writes.values if writes.are_json else []
             # counting characters is faster, and close enough unless a limit depends on it
             size = len("".join(texts).encode()) if self._writes.limits_spilled else sum(map(len, texts))
+        before = self._writes.bytes
         self._spill(NewBatch(storage, writes.keys, blocks or write_blocks.encode(writes), size))
         if self._writes.new_file is None:
             return None
+        if effect == INSERTED and self._discounts_inserts:
+            self._writes.discount(self._writes.bytes - before, delays_spill=False)
         own = cast("SpilledDict[Any]", self._writes.of(storage))
         batch = own.newest_batch
         if effect is not None and self.statement_writes is not None:
@@ -472,5 +479,5 @@ class Writing:
 
     def widen_guards(self) -> None:
         """Replace very many guards by a few for their ranges, if the writes have spilled."""
-        if self._writes.is_spilled:
+        if self._writes.is_spilled and not self._writes.has_spilled_early:
             self._guards.widen()

@@ -1,9 +1,11 @@
 """A commit appends the parts that its transaction has sealed, unless they are out of date."""
 
 import random
+import time
 from collections import Counter
 
 import pytest
+import time_machine
 from kvql_server.engines import write_blocks
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable.frame_cache import Frames
@@ -11,7 +13,7 @@ from kvql_server.engines.hashtable.lsm import bulk, columns, writer
 from kvql_server.engines.json_field_columns import changed_members
 from kvql_server.request.context import Call
 from kvql_server.statements.write.updates.assignments import Assignments
-from kvql_server.system import temporary
+from kvql_server.system import temporary, uptime
 from kvql_server.tools.verify.check_store import examine
 from kvql_server.transaction import write_set
 
@@ -97,6 +99,34 @@ def test_parts_are_sealed_again_after_another_commit(con, seen, tmp_path):
     con.execute("COMMIT")
     assert seen["rebuilt"] == 3
     assert con.execute("SELECT count(*) FROM t WHERE n = 77").fetchall() == [(301,)]
+
+
+@pytest.mark.skipif(not uptime.boot(), reason="this system cannot detect a reboot")
+def test_new_keys_are_sealed_again_if_they_replace_hidden_pairs(tmp_path, seen):
+    """After a pause of the machine, statements don't see expired pairs, but the layers still have them."""
+    insert = "INSERT INTO t (key, n) SELECT 'k' || i, {} FROM generate_series(1000, 1299) i"
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.execute("CREATE TABLE t (n int)")
+        con.execute(insert.format(1))
+        con.execute("UPDATE t SET key.ttl = 1h")
+    with time_machine.travel(time.time() + 8 * 3600), kvql.connect(tmp_path, autocommit=True) as con:
+        seen.clear()
+        con.execute(insert.format(2))
+        assert con.execute("SELECT count(*), min(n) FROM t").fetchall() == [(300, 2)]
+    assert not examine(OsReader(), str(tmp_path)).findings
+    assert seen["rebuilt"] == 3
+
+
+def test_an_update_is_sealed_again_if_its_old_pairs_have_changed(con, seen, tmp_path, monkeypatch):
+    """The engine must not rely on guards for this, because it also accepts blind writes."""
+    con.executescript("BEGIN; UPDATE t SET n = 77")
+    monkeypatch.setattr("kvql_server.engines.hashtable.commit_validation.Guards.broken", lambda *_: None)
+    with kvql.connect(tmp_path, autocommit=True) as other:
+        other.execute("UPDATE t SET n = 88 WHERE id = 1250")
+    con.execute("COMMIT")
+    assert con.execute("SELECT n, key.version FROM t WHERE id = 1250").fetchall() == [(77, 3)]
+    assert not con.execute("SELECT id FROM t WHERE n = 88").fetchall()
+    assert seen["rebuilt"] == 6
 
 
 def test_a_row_that_a_cascade_writes_again_counts_once(con):

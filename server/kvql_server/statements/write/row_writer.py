@@ -116,6 +116,7 @@ class Applier:
             await self._put_texts(olds, edited.texts, assigned, facts, assignments)
         else:
             return False
+        transaction.writes.weigh(_OLD_ENTRY_BYTES * len(olds))
         await self.written(olds.keys, (), page)
         return True
 
