@@ -145,6 +145,14 @@ def test_changes_that_cancel_each_other(store: Store, changes: tuple[str, str], 
     assert undone(store) == [first, second]
 
 
+def test_undoing_a_write_without_effect_makes_no_commit(store: Store) -> None:
+    _, repetition, last = commit(store, HOLD, HOLD, REOPEN)
+    store(f"RESTORE REVISION {last}")
+    before = store.revision
+    store(f"RESTORE REVISION {repetition}")
+    assert store.revision == before
+
+
 def test_the_preview_shows_no_deletions(store: Store) -> None:
     first, second = commit(store, "DELETE FROM t", RELOAD)
     undo(store, first)

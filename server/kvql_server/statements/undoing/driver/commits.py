@@ -19,6 +19,7 @@ from kvql_server.catalog.records import NAMESPACE, first_name
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Change, Removed, Snapshot, members_storage
 from kvql_server.engines.definitions import ERASED_KEY
 from kvql_server.model import commit_statement_format
+from kvql_server.model.sameness import is_same_value
 from kvql_server.request.context import Call
 from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.sql.history import erased, retention
@@ -366,7 +367,26 @@ class Commits:
             async for piece in self.call.work.pieces(page, PIECE_ROWS if self.call.work.yields else len(page) or 1):
                 yield piece
 
+    async def is_without_effect(self) -> bool:
+        """Return whether this is a single commit that has only rewritten pairs unchanged. Call ``read`` first."""
+        if self.last != self.before + 1:
+            return False
+        for storage in self._storages:
+            async for page in self.transaction.snapshot.changes(storage, self.before, self.last):
+                await self.call.work.turn()
+                if not all(map(_is_rewrite, page)):
+                    return False
+        return True
+
     def _remains(self, storage: str, key: str) -> bool:
         rows = self.reverted.rows.get(storage)
         revisions = self.reverted.intact.get(storage, ()) if rows is None else rows.get(key, ())
         return any(revision in revisions for revision in range(self.before + 1, self.last + 1))
+
+
+def _is_rewrite(change: Change) -> bool:
+    old = change.previous
+    new = change.entry
+    if old is None or new is None:
+        return False
+    return old.expires_at == new.expires_at and is_same_value(old.value, new.value)

@@ -180,7 +180,10 @@ class Undo:
     async def _needs_commit(self, report: Report, record: undo_records.UndoRecord) -> bool:
         """Return whether an undo that has written nothing must still commit its record."""
         earlier = self.commits.earlier
-        if (report.unreverted.has_silent_merge or any(earlier.reopened.values())) and not await earlier.is_repetition():
+        has_reopened = any(earlier.reopened.values())
+        if has_reopened and not (self._parts or record.reopened) and await self.commits.is_without_effect():
+            has_reopened = False  # no later undo needs the record, and a program could mistake it for one to redo
+        if (report.unreverted.has_silent_merge or has_reopened) and not await earlier.is_repetition():
             return True
         return self._selection.is_worth_recording(record)
 
