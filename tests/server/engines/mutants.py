@@ -261,7 +261,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "values may look like lost sectors", "disk.record", "_escape_some",
-        "RECORD_MAGIC not in together and _ZEROS not in together", "True",
+        "together.find(RECORD_MAGIC) < 0 and together.find(_ZEROS) < 0", "True",
         "tests",
     ),
     Mutant(

@@ -12,7 +12,7 @@ import errno
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Final, Literal, NoReturn, TypeAlias
 
@@ -21,7 +21,13 @@ from msgspec import Struct
 from kvql.hosts import process
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import File
-from kvql_server.engines.disk.record import RECORD_EXTRA_BYTES, RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, previous_crc
+from kvql_server.engines.disk.record import (
+    RECORD_EXTRA_BYTES,
+    RECORD_HEADER_BYTES,
+    SEGMENT_HEADER_BYTES,
+    frame_commits,
+    previous_crc,
+)
 from kvql_server.engines.store_lock import Lock
 from kvql_server.system.logs import logger
 
@@ -165,6 +171,12 @@ class Log:
                 segment.end += len(piece)
         if self.has_timer and not self._started:
             self._start()
+
+    def append_commits(self, payloads: Sequence[bytes], revision: int, commit_time: int) -> None:
+        """Add a record for each of some consecutive commits. ``revision`` is that of the last one."""
+        first = revision + 1 - len(payloads)
+        data, self.crc = frame_commits(self.epoch, self.crc, first, self.synced_revision, commit_time, payloads)
+        self.append(data, revision)
 
     def reserve(self, size: int, limit: Callable[[], int] | None = None) -> None:
         """Reserve disk space for ``size`` more bytes. Raises :class:`base.StoreFull` if there is not enough.

@@ -109,7 +109,7 @@ def _plain(payload: bytes | memoryview) -> bytes | memoryview:
 def _escape_some(payloads: list[bytes]) -> list[bytes]:
     """Escape the data of those records that recovery could misread after a crash. Most need no change."""
     together = b"".join(payloads)
-    if RECORD_MAGIC not in together and _ZEROS not in together:
+    if together.find(RECORD_MAGIC) < 0 and together.find(_ZEROS) < 0:  # ``in`` is slower for short payloads
         return payloads
     return [ESCAPED + escape(data) if RECORD_MAGIC in data or _ZEROS in data else data for data in payloads]
 
@@ -313,6 +313,7 @@ class Record(NamedTuple):
         return self.revision + self.size - 1 if self.size else self.revision
 
 
+@lru_cache(maxsize=16)
 def prefix(kind: int, epoch: int, size: int = 0) -> bytes:
     """Return the first bytes of a record's header, which many records share. ``pack_rest`` returns the rest of the
     header."""
@@ -328,6 +329,22 @@ def frame(
     header_crc = crc32(rest, crc32(head))
     crc = crc32(payload, header_crc)
     return b"".join((head, rest, pack_crc(header_crc), payload, pack_crc(crc))), crc
+
+
+def frame_commits(
+    epoch: int, previous: int, first: int, durable: int, time: int, payloads: Iterable[bytes]
+) -> tuple[bytes, int]:
+    """Return the records of consecutive commits from the revision ``first`` on, and the checksum of the last one."""
+    head = prefix(COMMIT, epoch)
+    head_crc = crc32(head)
+    crc = previous
+    parts: list[bytes] = []
+    for revision, payload in enumerate(payloads, first):
+        rest = pack_rest(crc, revision, durable, time, len(payload))
+        header_crc = crc32(rest, head_crc)
+        crc = crc32(payload, header_crc)
+        parts += (head, rest, pack_crc(header_crc), payload, pack_crc(crc))
+    return b"".join(parts), crc
 
 
 def frame_large(

@@ -33,6 +33,9 @@ class _NoLog(Log):
         self.synced_revision = revision
         self._on_synced(revision)
 
+    def append_commits(self, payloads: Sequence[bytes], revision: int, commit_time: int) -> None:
+        self.append(b"", revision)  # nobody would read the headers and checksums
+
     def reserve(self, size: int, limit: Callable[[], int] | None = None) -> None: ...
 
     def flush(self, *, sync: bool = True) -> None: ...

@@ -21,7 +21,6 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequenc
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
-from zlib import crc32
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, CommitOutcome, Conflict, IndexUnchanged, NoDuplicates, RangeUnchanged
@@ -147,11 +146,12 @@ class WriteAheadLog:
                 from kvql_server.engines.hashtable import expired_overwrites
 
                 transactions = list(expired_overwrites.with_deletions(store, transactions))
+            now = self.clock.now()  # an expiry may have been committed with a later time
         began = 0
         for transaction in transactions:
             if transaction.began > began:
                 began = transaction.began
-        time = self.commit_time(began)
+        time = self.commit_time(began, now=now)
         payloads = record.encode_transactions(transactions)
         size = 0
         for payload in payloads:
@@ -168,25 +168,15 @@ class WriteAheadLog:
         self, transactions: Sequence[base.Transaction], payloads: list[bytes], now: int, time: int
     ) -> list[CommitOutcome]:
         store = self.store
-        log = self.log
         revision = store.revision
-        crc = log.crc
-        # To make bulk loads fast, compute only once what is the same for all commits of this call.
-        durable = log.synced_revision
-        prefix = record.prefix(record.COMMIT, log.epoch)
-        prefix_crc = crc32(prefix)
-        pack_rest = record.pack_rest
-        pack_crc = record.pack_crc
-        broken = store.guards.broken
-        apply = store.apply
         indexes = store.indexes
-        parts: list[bytes] = []
+        applied: list[bytes] = []
         outcomes: list[CommitOutcome] = []
         meta: Meta | None = None
-        for transaction, payload in zip(transactions, payloads, strict=True):
+        for position, transaction in enumerate(transactions):
             guards = transaction.guards
             if guards:
-                index = broken(guards)
+                index = store.guards.broken(guards)
                 if index is not None:
                     outcomes.append(Conflict(guards[index], index))
                     continue
@@ -202,15 +192,11 @@ class WriteAheadLog:
             ):
                 meta = Meta(time, transaction.user, transaction.comment, transaction.statements, transaction.origin)
             revision += 1
-            rest = pack_rest(crc, revision, durable, time, len(payload))
-            header_crc = crc32(rest, prefix_crc)
-            crc = crc32(payload, header_crc)
-            parts += (prefix, rest, pack_crc(header_crc), payload, pack_crc(crc))
-            apply(transaction.writes, meta, revision)
+            store.apply(transaction.writes, meta, revision)
+            applied.append(payloads[position])
             outcomes.append(revision)
-        if parts:
-            log.crc = crc
-            log.append(b"".join(parts), revision)
+        if applied:
+            self.log.append_commits(applied, revision, time)
             self._after_append()
         return outcomes
 
@@ -337,15 +323,15 @@ class WriteAheadLog:
 
     # ── commit times ──────────────────────────────────────────────────────────────────────────────────────────
 
-    def commit_time(self, began: int = 0, *, is_expiry: bool = False) -> int:
+    def commit_time(self, began: int = 0, *, is_expiry: bool = False, now: int = 0) -> int:
         """Return the time for the next commit, whose transaction has ``began`` as its ``now()``.
 
         This may first commit a record about the clock (see ``commit_times``), so call it before you reserve space or
         choose a revision. An expiry is dated by the store's time, which has decided it. Otherwise even a read under a
-        wrong clock could leave commit times ahead.
+        wrong clock could leave commit times ahead. Pass ``now`` if you have read the clock since the last commit.
         """
         store = self.store
-        now = self.clock.now()
+        now = now or self.clock.now()
         if began <= now and not (self.clock.pause_us or store.lead.limit):
             return now
         time = now if is_expiry else max(now + self.clock.pause_us, began)

@@ -5,8 +5,10 @@ from __future__ import annotations
 import random
 
 import pytest
-from kvql_server.engines.hashtable import expiry
+from kvql_server.engines import base
+from kvql_server.engines.hashtable import expiry, memory
 from kvql_server.engines.hashtable.expiry import ExpiryWheel
+from kvql_server.system.clock import ManualClock
 
 SECOND = 1_000_000
 
@@ -46,3 +48,18 @@ def test_a_pair_that_is_written_all_the_time_needs_little_memory() -> None:
         wheel.discard("$system", "outcome", (second - 1) * SECOND)
         wheel.add("$system", "outcome", second * SECOND)
     assert len(wheel._buckets) < 10 and len(wheel._numbers) < 2_000
+
+
+def test_a_commit_is_dated_after_the_expiry_that_it_causes() -> None:
+    class RunningClock(ManualClock):
+        def now(self) -> int:
+            self.advance(0.001)
+            return super().now()
+
+    clock = RunningClock()
+    wal = memory.new_log(clock)
+    wal.commit_many([base.Transaction((), [base.Put("a", "k", 1, clock.now() + SECOND)])], ())
+    clock.advance(2)
+    wal.commit_many([base.Transaction((), [base.Put("a", "k", 2)])], ())
+    assert wal.removals == 1
+    assert wal.store.commit_time == clock.now() - 1_000  # the latest reading, so no commit has a later time
