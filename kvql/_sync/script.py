@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import math
 import os
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -34,7 +33,6 @@ _BATCH_LENGTH: Final = 1 << 19
 """The number of characters of the script that are read before their statements are sent."""
 _SHORT_LENGTH: Final = 500
 _SEEN_MAX: Final = 256
-_UNCHANGED: Final = nullcontext()
 _TREE_LENGTH: Final = 32
 """The minimum length that is counted for a statement, because a syntax tree has no text."""
 
@@ -97,6 +95,8 @@ class _Session:
         """Return whether the first of the ``pending`` statements must finish before the next one is sent."""
         if not isinstance(pending[0], tuple):
             return False
+        if self._allowed is Pipelined.NOTHING:
+            return True
         statement, source = pending[0]
         # The last one may end the script, and the cursor then needs its complete result. In embedded mode, preparing
         # a repeated statement is faster than pipelining it.
@@ -110,7 +110,8 @@ class _Session:
 
     def _preparable(self, statement: ast.Statement, source: str | None) -> str | ast.Statement:
         """Return the text of a statement that may be repeated, because the client only prepares texts."""
-        self._remember(source)
+        if source not in self._seen:
+            self._remember(source)
         if source is not None and source in self._seen and self.dialect is KVQL:
             if self._is_as_written:
                 return str(source)
@@ -159,7 +160,7 @@ class _Session:
         with checked.opener as text:
             flight = ProgramFlight(text, columnar=checked.columnar)
         flight.parameters = variables
-        pending = deque(next(_batches(flight, math.inf), ()))
+        pending = deque(flight)
         self._is_as_written = True  # the flight stops at a statement with files, and at a change of the rules
         outcomes = self._advance(flight, pending, variables or None) if pending else []
         self._is_as_written = False
@@ -253,17 +254,17 @@ class _Session:
         self._cursor.take(result, statement)
 
     def _send(self, statement: str | ast.Statement, parameters: Given, source: str | None) -> Result:
+        connection = self._connection
         try:
+            if connection._client.dialect is self.dialect:  # a ``with`` block would slow down each short statement
+                return connection._run(statement, parameters, self._timeout)
             with self._using_dialect():
-                return self._connection._run(statement, parameters, self._timeout)
+                return connection._run(statement, parameters, self._timeout)
         except Error as e:
             raise located(e, source or None) from None
 
-    def _using_dialect(self) -> AbstractContextManager[None]:
-        return _UNCHANGED if self._connection._client.dialect is self.dialect else self._switching_dialect()
-
     @contextmanager
-    def _switching_dialect(self) -> Iterator[None]:
+    def _using_dialect(self) -> Iterator[None]:
         client = self._connection._client
         before = client.dialect
         client.dialect = self.dialect

@@ -223,14 +223,15 @@ _WITH_SOURCES: Final = frozenset(
     {ast.Select, ast.Insert, ast.Update, ast.Delete, ast.Assert, ast.Let, ast.Export, ast.Merge, ast.CreateNamespace}
     | {ast.PurgeRows}
 )
+_TRANSFERS: Final = frozenset({ast.Import, ast.Export})
 _PREFIXES: Final = (ast.Explain, ast.DryRun, ast.CheckAccess)
 _MAY_NAME_FILE: Final = re.compile(r"(?:from|using|summarize|describe)\b", re.IGNORECASE).search
 
 
 def transfers(statement: ast.Statement) -> bool:
     """Return whether a statement is IMPORT, DRY RUN IMPORT or EXPORT."""
-    inner = statement.statement if isinstance(statement, ast.DryRun) else statement
-    return isinstance(inner, (ast.Import, ast.Export))
+    inner = statement.statement if type(statement) is ast.DryRun else statement
+    return type(inner) in _TRANSFERS  # this is much faster than ``isinstance``, because the classes have a metaclass
 
 
 def has_files(statement: ast.Statement, source: str | None = None) -> bool:

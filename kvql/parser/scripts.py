@@ -496,6 +496,9 @@ class Reader:
         """
         while True:
             start = self._start(self.at)
+            if start >= len(self.text):
+                self.at = start
+                return not self.more()
             split = extent(self.text, start)
             # the `;` may be inside a quote that is still open: read more text first
             if self.ended or (split.closed and split.open_at < 0):
@@ -508,8 +511,6 @@ class Reader:
             self.more()
             if waiting < _LONG:
                 return False
-        if start >= len(self.text):
-            return True
         self.at = min(split.end + 1, len(self.text))
         own = self.text[start : split.end].rstrip()
         where = Span(start + self.offset, start + self.offset + len(own))

@@ -74,12 +74,12 @@ Check = Callable[[ast.Statement], Error | None]
 """A function that returns an error for a statement that must not be sent, and None for all others."""
 
 
-_SCRIPT_COMMANDS: Final = (ast.Let, ast.SourceFile, ast.UseRules, ast.Skipped)
+_SCRIPT_COMMANDS: Final = frozenset({ast.Let, ast.SourceFile, ast.UseRules, ast.Skipped})
 
 
 def is_client_side(statement: ast.Statement) -> bool:
     """Return whether the client carries out a statement itself."""
-    return isinstance(statement, _SCRIPT_COMMANDS) or transfers(statement)
+    return type(statement) in _SCRIPT_COMMANDS or transfers(statement)
 
 
 def _is_quiet(statement: ast.Statement) -> bool:
@@ -158,7 +158,7 @@ class Flight:
         if self._unpacked:
             return self._unpacked.popleft()
         item = next(self._items, None)
-        if item is None or isinstance(item, Parsed) or not (self.parameters and self._mentions_parameter(item.text)):
+        if not self.parameters or item is None or isinstance(item, Parsed) or not self._mentions_parameter(item.text):
             return item
         for place, (span, source) in enumerate(item.statements()):
             self._unpacked.append(Parsed(parse(source)[0], None, span, source))
@@ -201,7 +201,8 @@ class Flight:
         oldest = self._sent[0]
         if isinstance(oldest, tuple):
             self._sent.popleft()
-            return Answered(*oldest, getattr(oldest[2], "statements", 1))
+            size = getattr(oldest[2], "statements", 1)
+            return tuple.__new__(Answered, (*oldest, size))  # twice as fast as the constructor
         if isinstance(result, Error):
             return self.oldest()
         self._done += result.completed

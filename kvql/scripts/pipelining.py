@@ -65,7 +65,8 @@ class ProgramFlight(Flight):
 
     def __init__(self, text: Text, *, columnar: bool) -> None:
         super().__init__(text, Interrupts(), lambda _: None, carry_on=False, columnar=columnar)
-        self._items = self._looking_ahead(self._items)
+        if columnar:
+            self._items = self._looking_ahead(self._items)
 
     def _must_run_alone(self, statement: ast.Statement, source: str) -> bool:
         # Such a statement may get advice about its text, which could be raised as an exception.

@@ -58,9 +58,9 @@ class Text:
 
     def read(self, *, columnar: bool) -> Iterator[Parsed | Columns]:
         """Yield what ``statements`` yields. With ``columnar``, a series of plain PUTs is one item, which is faster."""
-        if self.parsed is not None:
-            yield from self.parsed
-            return
+        return self._parse(columnar=columnar) if self.parsed is None else iter(self.parsed)
+
+    def _parse(self, *, columnar: bool) -> Iterator[Parsed | Columns]:
         item: Parsed | Columns | None = None
         try:
             for item in (read_columns if columnar else read_statements)(self.positions, self.reading):

@@ -54,6 +54,9 @@ BUDGET = {
     "transaction UPDATE": (452, 1),
     "dict assignment": (140, 1),
     "dict read": (17, 0),
+    "memory UPDATE": (89, 0),
+    "memory script of two statements": (201, 0),
+    "memory script of ten GETs": (429, 0),
 }
 DOCUMENT = {f"field{n}": "x" * 100 for n in range(10)}
 OURS = (str(ROOT / "kvql"), str(ROOT / "server"), "<prepared>")
@@ -224,3 +227,14 @@ def test_the_dict(tmp_path, monkeypatch):
         for _ in range(40):  # the first reads borrow a connection
             store.get("d")
         check("dict", {"assignment": lambda n: store.__setitem__("d", DOCUMENT), "read": lambda n: store["d"]}, calls)
+
+
+def test_a_store_in_memory():
+    with kvql.connect(":memory:", autocommit=True) as con, in_this_thread() as calls:
+        con.execute("PUT a 1")
+        operations = {
+            "UPDATE": lambda n: con.execute("UPDATE a (value + 1)"),
+            "script of two statements": lambda n: con.executescript("UPSERT b 1; GET b;"),
+            "script of ten GETs": lambda n: con.executescript("GET a;" * 10),
+        }
+        check("memory", operations, calls)
