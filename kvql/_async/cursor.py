@@ -328,7 +328,7 @@ class AsyncCursor:
 
     def _take(self, size: int) -> list[Row]:
         """Return up to ``size`` rows that have already arrived, without fetching more from the server."""
-        rows = self._rows[self._index : self._index + max(size, 0)]
+        rows = self._rows[self._index : self._index + size] if size > 0 else []
         self._index += len(rows)
         return rows
 

@@ -54,9 +54,9 @@ BUDGET = {
     "transaction UPDATE": (452, 1),
     "dict assignment": (140, 1),
     "dict read": (17, 0),
-    "memory UPDATE": (89, 0),
-    "memory script of two statements": (201, 0),
-    "memory script of ten GETs": (429, 0),
+    "memory UPDATE": (87, 0),
+    "memory script of two statements": (198, 0),
+    "memory script of ten GETs": (419, 0),
 }
 DOCUMENT = {f"field{n}": "x" * 100 for n in range(10)}
 OURS = (str(ROOT / "kvql"), str(ROOT / "server"), "<prepared>")

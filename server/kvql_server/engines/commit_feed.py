@@ -76,7 +76,8 @@ class Watchers:
         if revision <= self._durable:
             return
         with self._mutex:
-            self._durable = max(revision, self._durable)
+            if revision > self._durable:  # another thread may have been faster
+                self._durable = revision
             if not self._changed:
                 return
             changed, self._changed = self._changed, set()

@@ -328,6 +328,14 @@ class ProgramClock(SystemClock):
         self._origin = self._last - self._at
         """The real time minus the monotonic one."""
 
+    def now(self) -> int:
+        # The detour through ``_system`` and its nanoseconds would cost a GET several percent.
+        system = int(time.time() * 1e6 + 0.5)
+        if self._last <= system < self._compare_at:
+            self._last = system
+            return system
+        return self._compare(system)
+
     def _compare(self, system: int) -> int:
         notice_freezegun()  # a test may import it after the application has opened its store
         steady = self.steady()
