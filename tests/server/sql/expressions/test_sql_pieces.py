@@ -79,6 +79,9 @@ def test_pieces_give_the_same_results(busy: BusyStore, monkeypatch: pytest.Monke
             f"SELECT {two}, count({one}) FROM t GROUP BY {two}",
             f"SELECT key FROM t ORDER BY {two} DESC, {one}",
         ]
+    # A short AND withdraws the warning about a skipped row that its later conditions exclude. An AND that is split is
+    # far too long for that, so this limit has to shrink below the size of a piece too.
+    monkeypatch.setattr(conditions, "_CONJUNCTS_MAX", 1)
     whole = _answers(busy, statements)
     assert sum(isinstance(answer, tuple) for answer in whole) > len(statements) * 3 // 4
     for module in (python_code_writer, conditions, doubts, value_operators, general):
