@@ -45,6 +45,7 @@ class Texts:
     def validated(self, tree: ast.Statement) -> ast.Statement:
         """Validate a tree that an application has passed. Skip the check if the same tree is executed again."""
         if tree is not self._validated:
+            load("kvql.compiler.validation")
             from kvql.compiler.validation import executable
 
             self._validated = executable(tree)
@@ -109,7 +110,7 @@ class Texts:
         """
         if (known := self._known.get(text)) is not None:
             return known
-        load("kvql.parser")  # faster than the import alone, because it defers garbage collection
+        load("kvql.parser.scripts")  # unlike the import alone, this defers garbage collection and signal handlers
         from kvql.parser.scripts import only_statement, parse
 
         statement = only_statement(text, parse(text))

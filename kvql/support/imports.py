@@ -131,11 +131,18 @@ def _restore_threshold() -> None:
 @cache
 @deferring_gc
 def load(name: str) -> ModuleType:
-    """Import a module, but its packages first. Two threads that began at different ends would see half a module."""
+    """Import a module, but its packages first. Two threads that began at different ends would see half a module.
+
+    So would a signal handler that uses a store, so such handlers are postponed until the import has finished.
+    """
     notice_freezegun()
     if package := name.rpartition(".")[0]:
         load(package)
-    return import_module(name)
+    if "kvql.hosts.signals" not in sys.modules:  # the program has no connection yet
+        return import_module(name)
+    from kvql.hosts import signals
+
+    return signals.postponing(import_module, name)
 
 
 def notice_freezegun() -> None:

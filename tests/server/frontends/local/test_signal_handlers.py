@@ -239,6 +239,39 @@ def test_signals_at_random_moments_lose_nothing(target, seed, monkeypatch):
         assert sent > 150
 
 
+IMPORTING = """
+import signal, sys, kvql
+store = kvql.open(sys.argv[1])
+calls = []
+
+def use_store(*_):
+    store.incr("n")
+    store.update({"a": {"b": 1}})
+    store.pop("a", None)
+    calls.append(store["n"])
+
+class Interrupter:
+    def find_spec(self, name, *_):
+        if name.startswith(sys.argv[2]):
+            sys.meta_path.remove(self)
+            signal.raise_signal(signal.SIGTERM)
+
+signal.signal(signal.SIGTERM, use_store)
+sys.meta_path.insert(0, Interrupter())
+use_store()
+print(len(calls), store["n"])
+"""
+
+
+@pytest.mark.parametrize(
+    "module", ["kvql._gen.tables", "kvql.parser.checks", "kvql.compiler.validation", "kvql._sync.upserts"]
+)
+def test_a_handler_does_not_see_a_partly_imported_module(tmp_path, module):
+    kvql.open(tmp_path / "store").close()  # creating the store would load the parser too early
+    command = [sys.executable, "-c", IMPORTING, tmp_path / "store", module]
+    assert subprocess.check_output(command, text=True, timeout=WAIT_S).split() == ["2", "2"]
+
+
 COUNTING = """
 import os, random, signal, sys, kvql
 store = kvql.open(sys.argv[1], sync="interval")
