@@ -129,7 +129,7 @@ class _Changes:
             out.append(f"value types would change: {', '.join(self._plain)}")
         return [*out, self.rows] if self.rows else out
 
-    def compare(self, pairs: Iterable[Batch], copies: Iterator[tuple[list[Any], list[Any]]]) -> None:
+    def compare(self, pairs: Iterable[Batch], copies: Iterator[tuple[list[Any], Sequence[Any]]]) -> None:
         keys: list[Any] = []
         values: list[Any] = []
         done = 0

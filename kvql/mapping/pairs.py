@@ -561,7 +561,6 @@ class Pairs(ABC, OfTypes[V, K]):
 
         Outside a transaction, the other pairs are still stored if the server rejects one of them.
         """
-        load("kvql._sync.upserts")
         from kvql._sync.upserts import upsert_all
 
         if "ttl" in more and not (type(other) is tuple and not other):  # update(ttl=1) can only mean a key

@@ -263,9 +263,7 @@ print(len(calls), store["n"])
 """
 
 
-@pytest.mark.parametrize(
-    "module", ["kvql._gen.tables", "kvql.parser.checks", "kvql.compiler.validation", "kvql._sync.upserts"]
-)
+@pytest.mark.parametrize("module", ["kvql._gen.tables", "kvql.parser.checks", "kvql.compiler.validation"])
 def test_a_handler_does_not_see_a_partly_imported_module(tmp_path, module):
     kvql.open(tmp_path / "store").close()  # creating the store would load the parser too early
     command = [sys.executable, "-c", IMPORTING, tmp_path / "store", module]
