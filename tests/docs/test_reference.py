@@ -44,6 +44,7 @@ def test_a_statement_has_section_diagram_and_example(statement: statements.State
     assert f'<a id="{statement.rule}"></a>\n\n## {statement.title}\n' in page.read_text(encoding="utf-8")
     assert f"]({page.name}#{statement.rule})" in (FOLDER / "index.md").read_text(encoding="utf-8")
     assert (FOLDER / "diagrams" / f"{statement.rule}.svg").exists()
+    assert page.read_text(encoding="utf-8").count(f"(diagrams/{statement.rule}.svg)") == 1
     assert (FOLDER / "examples" / f"{statement.rule}.kvql").exists()
 
 

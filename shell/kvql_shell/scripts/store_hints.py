@@ -131,6 +131,9 @@ def fitted(
         return error.hint, runnable and runnable[1]
     if error.sqlstate == errors.KEY_EXISTS and isinstance(failed, ast.Put):
         return error.hint, unparse(_as_upsert(failed))
+    if error.sqlstate == errors.KEY_EXISTS and isinstance(failed, ast.RenamePrefix | ast.CopyPrefix):
+        # The error names only the first conflict, so DO UPDATE could overwrite any number of other values.
+        return error.hint, unparse(changed(failed, on_conflict="NOTHING"))
     if error.sqlstate == errors.KEY_EXISTS and isinstance(failed, ast.KeyTransfer):
         text = unparse(changed(failed, on_conflict="UPDATE"))
         return f"to overwrite the existing value, write {text}", text

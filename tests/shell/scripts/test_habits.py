@@ -154,6 +154,14 @@ def test_a_write_is_only_offered(filled: Prompt, command: str) -> None:
     assert cells(filled, query) == expected
 
 
+@pytest.mark.parametrize("verb", ["RENAME", "COPY"])
+def test_the_offer_after_a_prefix_conflict_overwrites_nothing(filled: Prompt, verb: str) -> None:
+    error = filled.run(f"{verb} PREFIX 'session:' TO 'user:'")
+    assert "DO NOTHING to skip existing keys, or ON CONFLICT DO UPDATE" in error
+    assert "2 keys skipped" in filled.run(filled.shell.offer())
+    assert cells(filled, "SELECT name WHERE key LIKE 'user:%'") == "Ann Bo"
+
+
 @pytest.mark.parametrize("command", ["DEL config/app/*", "DELETE config/app/*", "DELETE config/app", "rm config/app/*"])
 def test_deleting_a_pattern_is_previewed_first(filled: Prompt, command: str) -> None:
     filled.run(command)

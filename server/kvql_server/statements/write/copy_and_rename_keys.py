@@ -123,6 +123,8 @@ class _Transfer:
             return [Notice(f"{counted(self._skipped, 'key')} skipped, because the new key already exists")]
         if self._command.is_prefix and not (self.count or self._skipped) and self._old.endswith(("*", "%")):
             hint = f"a prefix has no wildcards, so use {quote(self._old.rstrip('*%'))}"
+            if self._new != self._old and self._new.endswith(("*", "%")):
+                hint += f" TO {quote(self._new.rstrip('*%'))}"
             return [Notice(f"no key starts with {quote(self._old)}", hint)]
         return []
 
