@@ -164,7 +164,8 @@ def absent(path: FieldPath, scope: Scope) -> Notice:
     hints = [phrases.DID_YOU_MEAN.format(near)] if near else []
     if not near and (other := scope.elsewhere.get(str(path.steps[0]))) is not None:
         hints.append(f"if the field belongs to another table, use {other}")
-    elif path.may_be_text and not (near and near.startswith("key.")):
+    elif path.may_be_text and not path.is_optional and not (near and near.startswith("key.")):
+        # a name that the statement also tests, as in ``SET a = b WHERE b IS NOT MISSING``, is meant as a field
         hints.append(f"strings must be in single quotes: {shorten(dotted)}")
     # documents often lack a field; whether the metadata was meant depends on the text (``kvql.client.result_warnings``)
     kind = WarningNotice if hints and not (near and near.startswith("key.")) else Notice
