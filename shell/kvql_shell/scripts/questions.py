@@ -171,6 +171,9 @@ def question(client: Client, statement: ast.Statement, source: str, host: Host) 
         elif not changes:
             return None
     asked = [text for one in (*writes_in_with(statement), statement) if (text := _question(client, one, source, host))]
+    if asked and isinstance(write, ast.Update) and client.transaction_state != "open":
+        # counting the pairs hasn't looked at SET; in a transaction, the dry run above has
+        side_effects.check_update(client, write, source, dict(host.variables))
     if is_uncounted and not isinstance(write, ast.Alter | ast.Truncate):
         asked.append("this may change referencing tables, whose rows could not be counted")
     return "; ".join([text.removesuffix(_GO_ON) for text in asked]) + _GO_ON if asked else None

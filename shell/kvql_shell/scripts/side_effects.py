@@ -63,6 +63,16 @@ def tried(client: Client, write: Any, source: str, parameters: dict[str, Any]) -
     return result.changes
 
 
+def check_update(client: Client, update: ast.Update, source: str, parameters: dict[str, Any]) -> None:
+    """Raise the errors that planning an UPDATE finds, such as a column that can't be set. Call this outside of a
+    transaction, because an error that is ignored here would still abort it."""
+    try:
+        list(client.run(ast.Explain(changed(update, batch_size=None)), parameters or None, source=source).rows)
+    except errors.Error as e:
+        if not e.sqlstate.startswith(_OF_DRY_RUN):
+            raise
+
+
 def dry_run(client: Client, write: Any, source: str, parameters: dict[str, Any]) -> Result | None:
     """Return the result of DRY RUN without its rows, or None if the write can't be tried. Raise the write's errors."""
     plain = {name: value for name, value in (("batch_size", None), ("returning", ())) if hasattr(write, name)}

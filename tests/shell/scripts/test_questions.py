@@ -508,3 +508,11 @@ def test_a_surprise_is_shown_once_and_before_the_question(statement, words, can_
     before, after = out.getvalue().split("Continue?")
     assert (before.count(words), after.count(words)) == (1, 0)
     assert "2 pairs" in after
+
+
+@pytest.mark.parametrize("rest", ["key = 'x'", "key = upper(key) WHERE value > 0", "value = 1, key.revision = 1"])
+def test_an_invalid_update_fails_without_a_question(rest: str) -> None:
+    asked, printed = typed(f"UPDATE main SET {rest};")
+    assert not asked
+    assert "cannot be set" in printed
+    assert "LINE 1: UPDATE main SET" in printed
