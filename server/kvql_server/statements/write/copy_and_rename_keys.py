@@ -11,6 +11,8 @@ from collections.abc import AsyncIterator, Sequence
 from itertools import compress
 from typing import Final
 
+from msgspec.structs import replace
+
 from kvql import errors
 from kvql.changes import of_table
 from kvql.language.names import counted
@@ -27,7 +29,7 @@ from kvql_server.model import write_metadata
 from kvql_server.model.permitted_key_ranges import Range, prefix_end
 from kvql_server.model.validation import is_head
 from kvql_server.request.context import Call
-from kvql_server.request.key_rule import check_keys, rule_of
+from kvql_server.request.key_rule import KEYS, TEXT, check_keys, rule_of
 from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.request.value_rule import value_rule
 from kvql_server.sql.scans.explain import Stage, explained, with_totals
@@ -103,9 +105,12 @@ class _Transfer:
             await call.access.existing(transaction, call.principal, source, WRITE)
         if not command.is_prefix:
             check_keys(transaction, source, record, [command.key])
+        has_text_keys = record.options.get(KEYS) == TEXT
         must_exist = call.request.needs_namespace
         record, is_new = await call.access.writable(transaction, call.principal, target, must_exist=must_exist)
         _check_not_table(target, record, command)
+        if is_new and has_text_keys:  # otherwise the new namespace could reject the source's keys
+            record = replace(record, options=record.options | {KEYS: TEXT})
         job = cls(transaction, call, source, target, record)
         job._creates_target = is_new
         return job

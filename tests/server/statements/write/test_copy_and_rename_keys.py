@@ -185,3 +185,21 @@ def test_a_group_of_prefixes_can_span_many_pages(store: TimedStore) -> None:
     store("INSERT INTO other SELECT 'p' || n % 3 || ':' || n, 'ab' FROM generate_series(1, 9000) AS n")
     assert store("SHOW PREFIXES FROM other") == [(f"p{n}:", 3000, 6000, 0) for n in range(3)]
     assert len(store("SHOW PREFIXES FROM other LIKE 'p1:%' LIMIT 2500")) == 2500
+
+
+@pytest.mark.parametrize("statement", ["COPY PREFIX ''", "RENAME PREFIX ''", "COPY KEY 'a.b'", "RENAME KEY 'a.b'"])
+def test_a_new_target_allows_the_same_keys_as_the_source(statement: str) -> None:
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute("CREATE NAMESPACE main WITH (keys = 'text', default_ttl = '1h')")
+        con.execute("PUT 'a.b' 1")
+        con.execute(f"{statement} INTO fresh")
+        con.execute("INSERT INTO fresh (key, value) VALUES ('c d', 2)")
+        rows = con.execute("SELECT key, key.ttl IS NULL FROM fresh").fetchall()
+        assert rows == [("a.b", False), ("c d", True)]
+
+
+def test_other_targets_keep_their_rule_for_keys() -> None:
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.executescript("PUT a 1; COPY PREFIX '' INTO plain; ALTER NAMESPACE main SET (keys = 'text')")
+        with pytest.raises(kvql.DataError, match="cannot contain dots"):
+            con.execute("COPY PREFIX '' TO 'x.' INTO plain")
