@@ -13,8 +13,8 @@ from datetime import datetime
 from itertools import compress
 from typing import Any, Final
 
-from kvql.errors import Error
-from kvql.language.names import sql_name
+from kvql.errors import DOUBT, Error
+from kvql.language.names import short, sql_name
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, from_micros, to_micros
@@ -98,14 +98,14 @@ class Condition:
         """The only users whose commits can satisfy the condition, or None if it doesn't name any."""
         least = {kind: _range(constants, terms, kind).start for kind in ("inserted", "updated", "deleted")}
         self._least = [(kind, count) for kind, count in least.items() if count]
-        self.notices: list[Notice] = []
+        self.notices = _changes_used_as_number(constants, tree)
         self.keys: Keys | None = None
         used = {path[0] for _, path in self.builder.paths if path}
         has_columns = any(field.name in used for field in columns)
         if has_columns or KEY.name in used or "key" in self.builder.columns:
             path = _path(call, where, now, (*fields, *columns))
             if primary_key is not None and primary_key.gives_keys:
-                self.notices = _unpadded(path, primary_key.fields)
+                self.notices += _unpadded(path, primary_key.fields)
                 if len(columns) == len(primary_key.fields):
                     path = intersect(path, _path_of_row(constants, terms, columns))
             self.keys = Keys(path, of, primary_key if has_columns else None)
@@ -230,6 +230,28 @@ def _unpadded(path: Path, fields: Sequence[Field]) -> list[Notice]:
             if key.isdecimal() and len(key) < len(key_of([0])):
                 return [Notice(f"no row has the key '{key}'", f"use {sql_name(fields[0].name)} = {int(key)}")]
     return []
+
+
+def _changes_used_as_number(builder: Builder, tree: Node) -> list[Notice]:
+    """Return a notice if a condition compares a JSON object, ``changes`` or ``changes.orders``, with a number."""
+    waiting = [tree]
+    while waiting:
+        node = waiting.pop()
+        waiting += node.children
+        if node.op not in (*_LOWER, *_UPPER, pb.OP_BETWEEN):
+            continue
+        column = next(filter(_is_object_of_counts, node.children), None)
+        if column is not None and any(type(_value(builder, operand)) is int for operand in node.children):
+            message = f"{short('.'.join(column.parts))} is a JSON object, so comparing it with a number is never true"
+            hint = "to filter by the number of changed rows, compare inserted + updated + deleted instead"
+            if len(column.parts) > 1:
+                hint = "compare one of its counts instead, by adding .inserted, .updated or .deleted"
+            return [Notice(message, hint, DOUBT)]
+    return []
+
+
+def _is_object_of_counts(node: Node) -> bool:
+    return node.op == pb.OP_COLUMN and len(node.parts) <= 2 and node.parts[0].strip('"').lower() == "changes"
 
 
 def _range(builder: Builder, terms: list[Node], column: str) -> range:

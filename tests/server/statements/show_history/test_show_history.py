@@ -169,3 +169,23 @@ def test_a_table_that_lives_for_one_commit_hides_no_text(con: Any) -> None:
     for _ in range(2):
         con.executescript(f"BEGIN; {script}; COMMIT")
         assert newest(con)[-1] == script
+
+
+@pytest.mark.parametrize(
+    "condition",
+    ["changes > 1", "1 < changes", "changes = 3", "changes.bills BETWEEN 1 AND 5", "revision < 0 OR changes >= :n"],
+)
+@pytest.mark.parametrize("command", ["SHOW HISTORY", "RESTORE REVISION"])
+def test_comparing_changes_with_a_number_gives_a_notice(con: Any, command: str, condition: str) -> None:
+    with pytest.warns(kvql.DoubtWarning, match=r"(?s)is a JSON object.*HINT: .*inserted"):
+        con.execute(f"{command} WHERE {condition}", {"n": 1} if ":n" in condition else None)
+
+
+@pytest.mark.parametrize(
+    "condition",
+    ["changes.bills.inserted > 2", "inserted + updated + deleted > 2", """changes = '{"bills": {"inserted": 3}}'"""],
+)
+def test_comparing_a_count_gives_no_notice(con: Any, condition: str) -> None:
+    cursor = con.execute(f"SHOW HISTORY WHERE {condition}")
+    assert len(cursor.fetchall()) == 1
+    assert not cursor.notices
