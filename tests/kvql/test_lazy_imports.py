@@ -253,6 +253,7 @@ OPTIONAL = (
     "kvql.transport.wire",
     "kvql.transport.local",
     "kvql_server.sql.vectors",
+    "kvql_server.engines.column_cache.json_splitting",
 )
 """Modules that are loaded by a connection, or need large or optional packages."""
 
