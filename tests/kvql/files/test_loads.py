@@ -1,5 +1,6 @@
 """IMPORT commits a large file in a few loads. Apart from the number of commits, the result is that of small batches."""
 
+import asyncio
 import errno
 import itertools
 import json
@@ -9,12 +10,16 @@ import shutil
 import subprocess
 import sys
 from contextlib import suppress
+from functools import partial
 
 import pytest
-from kvql_server.engines.base import StoreFull
+from kvql_server.engines import opening
+from kvql_server.engines.base import Conflict, StoreFull
 from kvql_server.engines.disk import os_files
+from kvql_server.engines.hashtable.lsm.bulk import BulkLayer
 from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
+from kvql_server.system.clock import SystemClock
 from kvql_server.system.temporary import TemporaryFile
 from kvql_server.tools.verify.check_store import examine
 from kvql_server.transaction import bulk_writes, write_set
@@ -23,6 +28,7 @@ import kvql
 from kvql.files import loading, writes
 from kvql.protocol import object_columns
 from kvql.transport.login import Login
+from tests.server.here import serving
 from tests.servers import ADMIN, PASSWORD
 
 pytestmark = pytest.mark.filterwarnings("ignore")
@@ -164,7 +170,7 @@ def test_an_import_makes_no_other_transaction_fail(tmp_path, monkeypatch, commit
                 other.execute("UPDATE t SET note = 'other' WHERE id = 0")
                 other.commit()
         assert con.execute("SELECT count(*), min(note) FROM t").fetchall() == [(ROWS + 1, "other")]
-    assert commits == [None] * 3 * is_noticed_late
+    assert [type(outcome) for outcome in commits] == [Conflict] * 3 * is_noticed_late
 
 
 def test_a_store_in_memory_keeps_its_small_commits(tmp_path, commits):
@@ -202,7 +208,7 @@ def test_a_full_disk_does_not_deny_the_rows_that_were_stored(tmp_path, monkeypat
         with pytest.raises(kvql.Error) as failure:
             con.execute("IMPORT FROM 'rows.csv' INTO t")
         [(stored,)] = con.execute("SELECT count(*) FROM t")
-    assert failure.value.hint.startswith(f"you can still read from the store; {stored} rows written")
+    assert failure.value.hint.startswith(f"{stored} rows written")
 
 
 @pytest.mark.parametrize("refused_max", [0, 1, 3])
@@ -388,6 +394,39 @@ def test_a_server_makes_small_commits_while_a_transaction_is_open(remote, first)
         assert commits_of_import(con) == ROWS // 10
         other.execute("UPDATE t SET n = 2 WHERE id = 0")
         other.commit()
+
+
+@pytest.mark.parametrize(
+    ("isolation", "first"),
+    [
+        ("serializable", "SELECT * FROM t WHERE n < 0"),
+        ("serializable", "UPDATE t SET n = 1 WHERE id = 0"),
+        ("read committed", "SELECT * FROM t WHERE id = 0 FOR UPDATE"),
+    ],
+)
+async def test_a_load_gives_way_to_a_transaction_that_begins_during_its_commit(
+    tmp_path, monkeypatch, commits, isolation, first
+):
+    begun = []
+
+    def run_clients(port):
+        def write_ahead(*arguments, original=BulkLayer.write_ahead):
+            if not begun:
+                begun.append(other.execute(first))  # this times out if it waits for the load
+            return original(*arguments)
+
+        url = f"kvql://{ADMIN}@127.0.0.1:{port}"
+        connect = partial(kvql.connect, url, password="word", insecure=True, files=tmp_path)
+        with connect(autocommit=True) as con, connect(isolation=isolation, timeout=5) as other:
+            con.executescript(f"{KEYED}; INSERT INTO t VALUES (0, 0, 'old')")
+            monkeypatch.setattr(BulkLayer, "write_ahead", write_ahead)
+            assert commits_of_import(con) == ROWS // 10
+            assert begun
+            other.commit()
+
+    write_rows(tmp_path / "rows.csv")
+    async with serving(ADMIN, engine=opening.in_folder(str(tmp_path / "data"), SystemClock())) as here:
+        await asyncio.to_thread(run_clients, here.port)
 
 
 def test_a_server_makes_small_commits_for_a_watch(remote):

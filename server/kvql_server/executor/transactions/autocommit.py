@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Awaitable
 from contextlib import ExitStack
+from functools import partial
 from typing import TYPE_CHECKING
 
 from kvql.errors import Error
@@ -111,8 +112,11 @@ class Autocommit(Scope):
         asks_peers = self._has_peers and self.call.request.locks_rows
         self._takes_locks = bool(self._locks.lockers or transaction.is_large or asks_peers)
         if transaction.writes.is_load:  # it gives way to other writers, instead of making them wait
-            on_demand.import_bulk_commits.check_locks(self.call)
+            transaction.writes.give_way = partial(on_demand.import_bulk_commits.check_locks, self.call)
+            transaction.writes.give_way()
             self._takes_locks = False
+            if transaction.writes.is_spilled:
+                return  # a bulk commit checks again at its very end, so nobody has to wait for it
         self._is_huge = self._takes_locks and transaction.writes.is_spilled
         if self._takes_locks:
             await self._lock(has_failed=False)

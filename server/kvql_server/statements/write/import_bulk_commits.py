@@ -41,7 +41,7 @@ def check(transaction: Transaction, call: Call, namespace: str, record: Namespac
 
 
 def check_locks(call: Call) -> None:
-    """Refuse a load on a server if it might have to wait for a lock."""
+    """Refuse a load on a server if another transaction has or awaits a lock. Any thread may call this."""
     if call.sessions.locks.has_others(call.lane):
         raise refusal("another transaction holds locks")
 
