@@ -14,7 +14,7 @@ from itertools import groupby, zip_longest
 from typing import NamedTuple
 
 import pytest
-from kvql_server.system.clock import SystemClock
+from kvql_server.system.clock import ProgramClock, SystemClock
 
 from tests.twin.roads import sending
 from tests.twin.roads.cases import PAUSE, Case, Outcome, Sent
@@ -77,7 +77,8 @@ def carry_out(case: Case, road: Road, taken: Counter) -> Seen:
     now = [_START_US]
     with ExitStack() as stack:
         stack.enter_context(warnings.catch_warnings(action="ignore"))
-        stack.enter_context(_changed(NO_FAST_PATH | {SystemClock: {"now": lambda _: now[0]}}))
+        frozen = {clock: {"now": lambda _: now[0]} for clock in (SystemClock, ProgramClock)}
+        stack.enter_context(_changed(NO_FAST_PATH | frozen))
         folder = stack.enter_context(tempfile.TemporaryDirectory()) if road.in_folder else None
         door = road.door(folder, case.namespace)
         stack.callback(door.close)
