@@ -20,6 +20,7 @@ from kvql_server.engines.hashtable.lsm.bulk import BulkLayer
 from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
 from kvql_server.system.clock import SystemClock
+from kvql_server.system.settings import Settings
 from kvql_server.system.temporary import TemporaryFile
 from kvql_server.tools.verify.check_store import examine
 from kvql_server.transaction import bulk_writes, write_set
@@ -209,6 +210,23 @@ def test_a_full_disk_does_not_deny_the_rows_that_were_stored(tmp_path, monkeypat
             con.execute("IMPORT FROM 'rows.csv' INTO t")
         [(stored,)] = con.execute("SELECT count(*) FROM t")
     assert failure.value.hint.startswith(f"{stored} rows written")
+
+
+async def test_reaching_max_bytes_does_not_deny_the_rows_that_were_stored(tmp_path, monkeypatch):
+    def run_client(port):
+        url = f"kvql://{ADMIN}@127.0.0.1:{port}"
+        with kvql.connect(url, password="word", insecure=True, files=tmp_path, autocommit=True) as con:
+            with pytest.raises(kvql.Error, match="the store is full") as failure:
+                con.execute("IMPORT FROM 'rows.csv' INTO t KEY id")
+            [(stored,)] = con.execute("SELECT count(*) FROM t")
+        assert "nothing was written" not in failure.value.hint
+        assert f"or raise max_bytes; {stored} pairs written" in failure.value.hint
+
+    write_rows(tmp_path / "rows.csv")
+    monkeypatch.setattr(writes, "ROWS_MAX", 10)
+    monkeypatch.setattr("tests.server.here.Settings", partial(Settings, max_bytes=60_000))
+    async with serving(ADMIN, engine=opening.in_folder(str(tmp_path / "data"), SystemClock())) as here:
+        await asyncio.to_thread(run_client, here.port)
 
 
 @pytest.mark.parametrize("refused_max", [0, 1, 3])
