@@ -12,6 +12,7 @@ from kvql_server.system.clock import SystemClock
 
 import kvql
 from kvql.values import Json
+from tests import clocks
 from tests.repetitions import enough
 from tests.server.executor.test_short_requests import get_on_the_road, served
 from tests.server.frontends.redis.test_short_road import recorded_commits
@@ -35,7 +36,7 @@ RIGHTS = ["REVOKE WRITE ON NAMESPACE main FROM ann", "GRANT WRITE ON NAMESPACE m
 @pytest.fixture(autouse=True)
 def frozen_time(monkeypatch):
     now = SystemClock().now()
-    monkeypatch.setattr(SystemClock, "now", lambda _: now)
+    clocks.freeze(monkeypatch, now)
     monkeypatch.setattr("kvql_server.executor.prepared.fast_requests.thread_time", lambda: 0.0)
 
 

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.system.clock import SystemClock
 from kvql_shell.commands.dispatch import Shell
 from kvql_shell.config import Target
 from kvql_shell.display.output import Output
@@ -18,6 +17,7 @@ from kvql_shell.render import Format, Style
 from kvql_shell.session import Access, Session
 
 import kvql as kvql_module
+from tests import clocks
 from tests.servers import WAIT_S, Server
 from tests.shell.test_watch import read, start
 
@@ -88,8 +88,7 @@ def test_expired_pairs_are_not_written(tmp_path: Path, monkeypatch: pytest.Monke
     shell = Shell(Session(Access(Target(str(tmp_path / "source")))), Output(out, out, Format.KVQL, Style()))
     shell.run("PUT brief 1, other 2 TTL 10m; PUT long 3 TTL 1h; SHOW DATA")
     shell.session.close()
-    now = SystemClock.now
-    monkeypatch.setattr(SystemClock, "now", lambda clock: now(clock) + 20 * 60 * 1_000_000)
+    clocks.advance(monkeypatch, 20 * 60)
     with kvql_module.connect(tmp_path / "copy", autocommit=True) as con:
         con.execute("PUT brief older")
         for statement in kvql_module.parse(out.getvalue()):
@@ -135,8 +134,7 @@ def test_a_copy_by_watch(server: Server, kvql: Kvql, tmp_path: Path, monkeypatch
     assert copied.returncode == 0, copied.stderr
     with kvql_module.connect(tmp_path / "copy") as con:
         assert con.execute("SELECT key, value, key.expires_at").fetchall() == now
-    real = SystemClock.now
-    monkeypatch.setattr(SystemClock, "now", lambda clock: real(clock) + 20 * 60 * 1_000_000)
+    clocks.advance(monkeypatch, 20 * 60)
     with kvql_module.connect(":memory:", autocommit=True) as con:
         for statement in kvql_module.parse(text):
             con.execute(statement)

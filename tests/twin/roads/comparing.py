@@ -14,8 +14,8 @@ from itertools import groupby, zip_longest
 from typing import NamedTuple
 
 import pytest
-from kvql_server.system.clock import ProgramClock, SystemClock
 
+from tests import clocks
 from tests.twin.roads import sending
 from tests.twin.roads.cases import PAUSE, Case, Outcome, Sent
 from tests.twin.roads.roads import NO_FAST_PATH, Changes, Road
@@ -77,7 +77,7 @@ def carry_out(case: Case, road: Road, taken: Counter) -> Seen:
     now = [_START_US]
     with ExitStack() as stack:
         stack.enter_context(warnings.catch_warnings(action="ignore"))
-        frozen = {clock: {"now": lambda _: now[0]} for clock in (SystemClock, ProgramClock)}
+        frozen = {clock: {"now": lambda _: now[0]} for clock in clocks.CLOCKS}
         stack.enter_context(_changed(NO_FAST_PATH | frozen))
         folder = stack.enter_context(tempfile.TemporaryDirectory()) if road.in_folder else None
         door = road.door(folder, case.namespace)

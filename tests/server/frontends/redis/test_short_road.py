@@ -11,6 +11,7 @@ from kvql_server.engines import opening
 from kvql_server.engines.mongodb.engine import MongoEngine
 from kvql_server.system.clock import SystemClock
 
+from tests import clocks
 from tests.repetitions import enough
 from tests.server.engines.mongodb import fake
 from tests.server.frontends.redis import generated
@@ -156,7 +157,7 @@ async def all_effects(setup, pipelines, *, is_on):
 @pytest.mark.parametrize("setup", SETUPS | LIMITED)
 async def test_the_road_on_and_off(monkeypatch, setup):
     now = SystemClock().now()
-    monkeypatch.setattr(SystemClock, "now", lambda _: now)
+    clocks.freeze(monkeypatch, now)
     maker = generated.Comparison(None, None, setup)
     commands = [maker._command() for _ in range(enough(500, soak=10_000))]
     # scripts never take the road, and the cursor of SCAN is random

@@ -17,7 +17,6 @@ from kvql_server.catalog.auth import LOCAL, Principal
 from kvql_server.engines.entries import Entry
 from kvql_server.executor import Lane, step
 from kvql_server.statements.prepared import plan_cache, policy
-from kvql_server.system import clock
 from kvql_server.transaction import Transaction
 from msgspec.structs import replace
 
@@ -25,7 +24,7 @@ import kvql
 import kvql.aio
 from kvql.compiler import compile_statement
 from kvql.errors import Error
-from tests import preloaded
+from tests import clocks, preloaded
 from tests.golden import harness
 from tests.repetitions import enough
 from tests.twin.roads.documents import KEYS, SELECTS, WRITES, document, parameters
@@ -142,7 +141,7 @@ class Side:
 @pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_generated_statements_answer_alike_prepared_and_not(seed, tmp_path, monkeypatch, answered):
     chance, folders = random.Random(seed), [str(tmp_path / "prepared"), str(tmp_path / "general")]
-    monkeypatch.setattr(clock.SystemClock, "now", lambda self: NOW)
+    clocks.freeze(monkeypatch, NOW)
     monkeypatch.setattr(policy, "SLOW_S", 60)
     with ExitStack() as stack:
         sides = [Side(*both, stack, monkeypatch) for both in zip(folders, (2, NEVER), strict=True)]
@@ -247,7 +246,7 @@ def test_a_prepared_read_sees_that_a_pair_has_expired(con, monkeypatch):
     assert [con.get("a") for _ in range(10)] == [1] * 10
     later = time.time_ns() + 2 * 3600 * 10**9
     monkeypatch.setattr(time, "time_ns", lambda: later)
-    monkeypatch.setattr(clock.SystemClock, "now", lambda self: later // 1000)
+    clocks.freeze(monkeypatch, later // 1000)
     assert con.get("a") is None
 
 

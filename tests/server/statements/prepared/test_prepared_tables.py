@@ -9,10 +9,9 @@ import pytest
 from kvql_server.statements.constraints import checking
 from kvql_server.statements.prepared import policy
 from kvql_server.statements.write import sequences
-from kvql_server.system import clock
 
 import kvql
-from tests import preloaded
+from tests import clocks, preloaded
 from tests.repetitions import enough
 from tests.server.statements.prepared.test_prepared import BLOCKS, NEVER, NOW, Side
 from tests.twin.roads.constraints import FILLING, OTHERS, SCHEMA, bound
@@ -31,7 +30,7 @@ CHANGES = (
 @pytest.mark.parametrize("seed", range(6))
 def test_generated_statements_answer_alike_prepared_and_not(seed, monkeypatch):
     chance = random.Random(seed)
-    monkeypatch.setattr(clock.SystemClock, "now", lambda self: NOW)
+    clocks.freeze(monkeypatch, NOW)
     monkeypatch.setattr(policy, "SLOW_S", 60)
     clauses = {
         "action": ("", "ON DELETE CASCADE ON UPDATE CASCADE", "ON DELETE SET NULL")[seed % 3],
@@ -127,7 +126,7 @@ def test_defaults_are_computed_for_each_execution(two, monkeypatch):
     one, _ = two
     one.execute("CREATE TABLE e (id UUID PRIMARY KEY DEFAULT gen_random_uuid(), at TIMESTAMP DEFAULT now(), n INTEGER)")
     for number in range(20):
-        monkeypatch.setattr(clock.SystemClock, "now", lambda self, number=number: 2 * NOW + number)
+        clocks.freeze(monkeypatch, 2 * NOW + number)
         one.execute("INSERT INTO e (n) VALUES (?)", [number])
     assert [at.microsecond for (at,) in one.execute("SELECT at FROM e ORDER BY n")] == [*range(20)]
 
