@@ -53,16 +53,17 @@ def test_a_loop_cannot_erase_its_own_mistake(request, tmp_path, monkeypatch, eng
             admin.execute("ALTER NAMESPACE docs SET (history_bytes = 8000000)")
         before = admin.execute("SELECT * FROM docs ORDER BY id").fetchall()
         # in the later rounds, the history is full of accepted changes, which must make way
-        for review in range(6):
+        for _ in range(6):
             agent.execute("DELETE FROM docs WHERE id <= 50")
             commits, error = rewrite_until_stopped(agent, rng)
             assert (error.sqlstate, error.reason) == ("53400", Reason.HISTORY_FULL)
             assert limit in error.message
-            if not review or limit != "the disk":  # later, the free space depends on when the log was last saved
-                assert commits >= 15
+            assert commits >= 15
             admin.execute("RESTORE REVISION WHERE unreviewed()")
             assert admin.execute("SELECT * FROM docs ORDER BY id").fetchall() == before
             admin.execute("ALTER USER user ACCEPT CHANGES")
+            if limit == "the disk":  # otherwise the free space would depend on when the log was last saved
+                admin.execute("VACUUM")
 
 
 def test_other_users_fill_the_room_but_are_never_stopped(request, tmp_path):
