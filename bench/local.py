@@ -69,7 +69,13 @@ base = [l for l in open("/proc/self/status") if l.startswith("VmRSS")][0].split(
 con = kvql.connect(sys.argv[1], autocommit=True)
 (found,) = con.execute("GET key000000001").fetchall()
 store = con._client._transport._store._shared.engine._store
-store.want(store.tables["main"], whole=True)
+table = store.tables["main"]
+# An embedded store loads a large table only once as many pairs have been read as the table contains.
+table.in_layers.read = table.live
+store.want(table)
+while store.resident.load_page(table):
+    pass
+assert len(table.entries) == int(sys.argv[2]), "the table was not loaded"
 rss = [l for l in open("/proc/self/status") if l.startswith("VmRSS")][0].split()[1]
 ((count,),) = con.execute("COUNT").fetchall()
 print(json.dumps([(int(rss) - int(base)) * 1024, count]))
@@ -83,7 +89,8 @@ def _fill(folder: Path, kind: str) -> None:
 
 def _open(folder: Path) -> int:
     """Open a store. Return the bytes of memory that its loaded pairs use."""
-    done = subprocess.run([sys.executable, "-c", OPEN, str(folder)], check=True, capture_output=True, text=True)
+    command = [sys.executable, "-c", OPEN, str(folder), str(PAIRS)]
+    done = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True)
     size, count = json.loads(done.stdout)
     assert count == PAIRS, count
     return int(size)
