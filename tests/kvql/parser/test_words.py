@@ -45,6 +45,27 @@ PLACES = (
     "WATCH t WHERE § WITH INITIAL",
     "LET § = §",
 )
+BEFORE_A_CLAUSE = (
+    "SELECT a §",
+    "SELECT a § -- the end",
+    "SELECT (SELECT a §)",
+    "SELECT a § WHERE ~b = 1",
+    "SELECT a § GROUP BY a",
+    "SELECT a § HAVING true",
+    "SELECT a § WINDOW w AS ()",
+    "SELECT a § QUALIFY row_number() OVER () = 1",
+    "SELECT a § ORDER BY a",
+    "SELECT a § LIMIT 1",
+    "SELECT a § OFFSET 1",
+    "SELECT a § FETCH FIRST 1 ROW ONLY",
+    "SELECT a § FOR UPDATE",
+    "SELECT a § UNION SELECT b § EXCEPT SELECT c § INTERSECT SELECT d",
+    "INSERT INTO t SELECT a § ON CONFLICT DO NOTHING",
+    "INSERT INTO t SELECT a § TTL 1h",
+    "INSERT INTO t SELECT a § RETURNING b § COMMENT 'c'",
+    "CREATE TABLE t AS SELECT a § WITH NO DATA",
+    "CREATE VIEW v AS SELECT a § WITH CHECK OPTION",
+)
 AFTER_A_NAMESPACE = {
     "cross",
     "except",
@@ -100,3 +121,12 @@ def test_words_of_tables_are_names(word: str) -> None:
 )
 def test_words_with_a_condition_are_names_without_it(place: str, word: str) -> None:
     assert reads_as_a_name(place, word)
+
+
+@pytest.mark.parametrize("word", WORDS[WORDS.index("check") :])
+def test_an_alias_without_as_can_come_before_any_clause(word: str) -> None:
+    for place in BEFORE_A_CLAUSE:
+        # any name can follow these two keywords, so as aliases they need AS before QUALIFY and WITH
+        if word in ("collate", "qualify") and ("§ QUALIFY" in place or "§ WITH" in place):
+            place = place.replace("§", "AS §")
+        assert reads_as_a_name(place, word), place
