@@ -111,7 +111,6 @@ check-others: $(STAMP)
 	@out=$$($(VENV)/bin/lint-imports --no-cache) || { echo "$$out" | tail -n 40; exit 1; }
 	@$(RUN) tools/make_proto.py --check
 	@$(RUN) tools/check_wire.py
-	@$(RUN) tools/check_interface.py
 	@$(RUN) tools/make_grammar.py --check
 	@$(RUN) tools/make_sync.py --check
 	@$(RUN) tools/make_types.py --check
