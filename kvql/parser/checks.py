@@ -6,7 +6,7 @@ import re
 from typing import Any, Final
 
 from kvql import ast, errors
-from kvql.node import Node, changed, found, replaced
+from kvql.node import Node, changed, found
 from kvql.parser.lalr_parser import Check, paced, too_deep
 from kvql.span import Span
 from kvql.values import NESTING_MAX
@@ -88,33 +88,6 @@ def subqueries(node: Any) -> None:
             for item in found(changed(place, query=None) if type(place) is ast.Export else place, ast.Select):
                 message, hint = no_subquery(type(place))
                 raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=item.span)
-
-
-PREFIXES: Final = re.compile("prefixes", re.IGNORECASE).search
-
-
-def with_aliased_show(node: Any, text: str) -> Any:
-    """Read ``(show prefixes)`` as the table ``show`` if the statement uses the alias, as in ``prefixes.title``."""
-    qualifiers = [column.parts[0] for column in found(node, ast.Column) if len(column.parts) > 1]
-    qualifiers += [star.qualifier for star in found(node, ast.Star) if star.qualifier]
-    if not any(name.strip('"').lower() == "prefixes" for name in qualifiers):
-        return node
-
-    def name_at(start: int, end: int) -> ast.Name:
-        return ast.Name(text[start:end], span=Span(start, end))
-
-    def as_table(derived: ast.Derived) -> ast.Derived | ast.Source:
-        report = derived.select.source
-        if derived.alias is not None or report != ast.Report(ast.ShowPrefixes()):
-            searched: ast.Derived = changed(derived, select=replaced(derived.select, ast.Derived, as_table))
-            return searched
-        assert report is not None
-        assert report.span is not None
-        start, end = report.span
-        alias = name_at(end - len("prefixes"), end)
-        return ast.Source(name_at(start, start + len("show")), alias=alias, span=report.span)
-
-    return replaced(node, ast.Derived, as_table)
 
 
 def no_subquery(place: type) -> tuple[str, str]:

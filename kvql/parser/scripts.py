@@ -325,8 +325,6 @@ def _check(
         checks.nesting(node, text, start, end, check)
     if checks.SUBQUERY(text, start, end):
         checks.subqueries(node)
-        if checks.PREFIXES(text, start, end):
-            return checks.with_aliased_show(node, text)
     return node
 
 

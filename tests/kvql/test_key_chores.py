@@ -11,7 +11,6 @@ import pytest
 
 import kvql
 from kvql import ast
-from kvql.parser.scripts import parse_script
 
 
 @pytest.fixture
@@ -154,18 +153,7 @@ def test_show_prefixes_after_from_ignores_case(words: str) -> None:
         assert con.execute(f"select prefixes.keys from ({words}) as prefixes").fetchall() == [(2,)]
 
 
-@pytest.mark.parametrize(
-    "text",
-    [
-        "SELECT prefixes.title FROM {}",
-        "SELECT prefixes.* FROM {}",
-        "SELECT * FROM (SELECT 1 FROM {} WHERE prefixes.title > 'a') AS q",
-        "DELETE FROM t USING {} WHERE t.a = prefixes.a",
-    ],
-)
-@pytest.mark.parametrize("words", ["show prefixes", "SHOW PREFIXES"])
-def test_show_stays_a_table_if_its_alias_is_used(text: str, words: str) -> None:
-    script = f"COUNT; {text.format(f'({words})')};"
-    expected = kvql.parse(script.replace(f"({words})", words))
-    assert kvql.parse(script) == expected
-    assert [item.statement for item in parse_script(script)] == list(expected)
+def test_show_history_after_from_needs_no_clause() -> None:
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute("PUT a 1")
+        assert con.execute("SELECT inserted FROM (SHOW HISTORY)").fetchall() == [(1,)]

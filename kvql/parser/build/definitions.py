@@ -276,7 +276,7 @@ def create_index(
         if_not_exists,
         where,
         descending=tuple([at for at, one in enumerate(columns) if one.is_descending]),
-        method="" if unique and using == "hash" else using,  # released programs may ask for both
+        method=using,
         included=included or (),
         collations=collations if any(collations) else (),
         operators=operators if any(operators) else (),
@@ -353,7 +353,7 @@ def alter_sequence(if_exists: bool, name: Name, action: Alteration, *, span: Spa
 def alter_table(
     kind: str, if_exists: bool, name: Name, actions: tuple[Any, ...], *, span: Span
 ) -> ast.Alter | ast.AlterNamespace:
-    """Return ``AlterNamespace`` for the changes that older servers know, too."""
+    """Return ``AlterNamespace`` for the changes that ALTER NAMESPACE can make too, and ``Alter`` for all others."""
     is_plain = kind == "TABLE" and not if_exists
     actions = tuple([tuning.of_options(kind, one) if isinstance(one, tuning.Options) else one for one in actions])
     first = actions[0]

@@ -30,11 +30,6 @@ def _word_or_parameter(usual: Builder, word: str, *, span: Span) -> Any:
     return (literals.param if re.fullmatch(r"\$[0-9]+", word) else usual)(word, span=span)
 
 
-def _only(usual: Builder, word: str, *rest: Any, span: Span) -> Any:
-    """Skip ONLY, which is always a keyword here. No table inherits from another."""
-    return usual(*rest, span=span)
-
-
 def qualified_name(token: str, *, span: Span) -> ast.Name:
     pieces = token.split('"')
     pieces[::2] = map(_lower, pieces[::2])
@@ -239,7 +234,6 @@ BUILDERS: Final[dict[str, Builder]] = {
     **build.builders_in(vars(sessions), globals()),
     **{name: partial(_folded, build.BUILDERS[name]) for name in ("name", "table_name", "column", "part")},
     **{name: partial(_word_or_parameter, build.BUILDERS[name]) for name in ("word", "bare_value")},
-    **{f"{name}_only": partial(_only, build.BUILDERS[name]) for name in ("table", "update", "delete")},
     **{name: _chain for name, builder in build.BUILDERS.items() if builder is expressions.chain},
     "table_or_file": queries.table,  # a dot follows the name of a schema
     "type": expressions.plain_type,

@@ -8,7 +8,7 @@ from typing import Any, Final
 from kvql import ast, errors
 from kvql.ast import Expression, FromItem, Item, Joined, JoinStep, Name, Order, Select, Source, Star
 from kvql.language.full_names import BesideWith, InPublic
-from kvql.language.names import exact, in_quotes, is_data_file
+from kvql.language.names import exact, is_data_file
 from kvql.node import Node, changed, found, maker, replaced
 from kvql.parser.build.calls import with_arrays
 from kvql.parser.build.expressions import SCHEMAS, ArrayOrLabel, all_members, bare_word, fixed
@@ -339,35 +339,6 @@ def _file_or_name(name: Name) -> Name | ast.File:
     if is_bare and is_data_file(name.text):
         return ast.File(ast.Literal(name.text, span=name.span), span=name.span)
     return name
-
-
-def after_only(word: str, namespace: Name, alias: Name | None) -> tuple[Name, Name | None]:
-    """Return the namespace and the alias after ONLY. ``ONLY o`` is a namespace with an alias, as in release 0.2.0.
-
-    The word is a keyword only if the name after it cannot be an alias, because it has one itself, or has a schema.
-    """
-    assert namespace.span is not None
-    text, length = namespace.text, namespace.span.end - namespace.span.start
-    is_one_name = length == len(in_quotes(text)) or (length == len(text) and "." not in text)
-    return (Name(word, span=namespace.span), namespace) if is_one_name and alias is None else (namespace, alias)
-
-
-def table_only(word: str, namespace: Name, alias: Name | None, *, span: Span) -> Source:
-    return table(*after_only(word, namespace, alias), span=span)
-
-
-def sampled_only(
-    word: str,
-    namespace: Name,
-    alias: Name | None,
-    method: str,
-    percent: Expression,
-    seed: Expression | None,
-    *,
-    span: Span,
-) -> ast.Sampled:
-    """Read ``ONLY t TABLESAMPLE …``. No release reads a namespace named "only" here, so the word is a keyword."""
-    return sampled(namespace, alias, method, percent, seed, span=span)
 
 
 def typed_function(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
@@ -11,7 +10,7 @@ from kvql.ast import Item, Literal, Name, Pair, Select
 from kvql.language.names import exact
 from kvql.node import changed, maker
 from kvql.parser.build.expressions import fixed, further
-from kvql.parser.build.queries import after_only, has_outer_clauses, without_format
+from kvql.parser.build.queries import has_outer_clauses, without_format
 from kvql.span import Span
 from kvql.support.records import NamedTuple
 
@@ -195,21 +194,6 @@ def delete(
     return ast.Delete(namespace, where, batches, returning, comment, alias, source, None, members, span=span)
 
 
-def write_only(
-    build: Callable[..., Any], word: str, namespace: Name, alias: Name | None, *rest: Any, span: Span
-) -> Any:
-    """Make an UPDATE or DELETE with the word ONLY."""
-    made = build(*after_only(word, namespace, alias), *rest, span=span)
-    if made.alias is not alias and made.where is None:
-        raise errors.error(
-            errors.SYNTAX,
-            "a WHERE clause is required when the alias is given without AS",
-            hint="add a WHERE clause, or remove ONLY",
-            span=span,
-        )
-    return made
-
-
 def arbiter_column(indexed: ast.Expression, collation: Any, operators: Name | None, *, span: Span) -> ast.Expression:
     """Leave out the collation and the operator class. All of them find the same values equal."""
     return indexed
@@ -361,8 +345,6 @@ BUILDERS: Final[dict[str, Any]] = {
     "explain_analyze": partial(ast.Explain, analyze=True),
     "inserted_all": partial(inserted, (), ""),
     "inserted_overriding": partial(inserted, ()),
-    "update_only": partial(write_only, update),
-    "delete_only": partial(write_only, delete),
     "update_members": partial(update, members=True),
     "delete_members": partial(delete, members=True),
     "watch_members": partial(ast.Watch, members=True),

@@ -111,17 +111,16 @@ def test_faults_give_errors_with_a_place() -> None:
     "form",
     ["SELECT * FROM {}", "SELECT * FROM a JOIN {} ON b", "UPDATE {} SET a = 1 WHERE b", "DELETE FROM {} WHERE b"],
 )
-def test_a_namespace_can_be_called_only(form: str, word: str) -> None:
+def test_only_before_a_name_is_a_keyword(form: str, word: str) -> None:
     for name in ("o", '"o.p"'):
         text = form.format(f"{word} {name}")
-        assert parse(text) == parse(form.format(f'"{word}" AS {name}'))
+        assert parse(text) == parse(form.format(name))
+        assert parse(form.format(f"{word} AS {name}")) == parse(form.format(f'"{word}" AS {name}'))
         assert parse(text, postgres=True) == parse(form.format(name))
     for table in ("t o", "t AS o", "public.t", 'public."t"', "pg_catalog.pg_class"):
         assert parse(form.format(f"{word} {table}")) == parse(form.format(table))
 
 
 @pytest.mark.parametrize("text", ["UPDATE ONLY t SET a = 1", "DELETE FROM ONLY t"])
-def test_only_without_where_needs_the_rules_of_postgres(text: str) -> None:
-    assert parse(text, postgres=True) == parse(text.replace("ONLY ", ""))
-    with pytest.raises(Error, match="WHERE clause is required"):
-        parse(text)
+def test_only_needs_no_where(text: str) -> None:
+    assert parse(text) == parse(text, postgres=True) == parse(text.replace("ONLY ", ""))

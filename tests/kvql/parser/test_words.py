@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from kvql.parser import parse
@@ -91,6 +93,8 @@ def reads_as_a_name(place: str, word: str) -> bool:
 @pytest.mark.parametrize("word", WORDS)
 def test_words_of_queries_are_names(word: str) -> None:
     for place in PLACES:
+        if word == "only":  # before a name, it is a keyword
+            place = re.sub(r"(FROM|JOIN|UPDATE|USING) § (?=[a-z]\b)", r"\1 § AS ", place)
         # the server decides for each pair whether array[0] is an array or an item of a field
         assert reads_as_a_name(place.replace(", §[0], ", ", ") if word == "array" else place, word), place
     if word not in AFTER_A_NAMESPACE:
@@ -99,8 +103,9 @@ def test_words_of_queries_are_names(word: str) -> None:
 
 @pytest.mark.parametrize("word", WORDS[WORDS.index("check") :])
 def test_words_of_tables_are_names(word: str) -> None:
-    for place in ("SELECT a §, b::int § FROM t", "ALTER TABLE § ADD § varchar(5)", "UPDATE § a SET b = 1 WHERE c"):
+    for place in ("SELECT a §, b::int § FROM t", "ALTER TABLE § ADD § varchar(5)", "UPDATE § AS a SET b = 1"):
         assert reads_as_a_name(place, word), place
+    assert reads_as_a_name("UPDATE § a SET b = 1 WHERE c", word) == (word != "only")
 
 
 @pytest.mark.parametrize(
