@@ -56,14 +56,18 @@ class Ready(NamedTuple):
 
 
 async def select(
-    transaction: Transaction, call: Call, stages: list[Stage] | None = None, slots: list[Slot] | None = None
+    transaction: Transaction,
+    call: Call,
+    stages: list[Stage] | None = None,
+    slots: list[Slot] | None = None,
+    check: Callable[[Planner, AsyncIterator[Any]], AsyncIterator[Any]] | None = None,
 ) -> Result:
     """Carry out a SELECT statement. A large result keeps a snapshot of the pairs open until all rows are read, or until
     it is closed.
 
     A statement that contains the SELECT passes an empty list for its ``stages``. Then the result has the rows even with
     EXPLAIN and EXPLAIN ANALYZE, and the statement shows the stages together with its own. ``slots`` gets the
-    columns, with their types."""
+    columns, with their types. ``check`` wraps the pages of rows, so that the statement can refuse them."""
     command, mode, insert = call.request.select, call.request.mode, call.statement.insert
     if writes := call.request.HasField("writing_select"):
         command = call.request.writing_select
@@ -74,6 +78,8 @@ async def select(
         ready = Ready.of(planner, plan, call)
         context = ready.context
         pages = planned.rows_of(plan)
+        if check is not None:
+            pages = check(planner, pages)
         result = Result(ready.columns)
         if slots is not None:
             slots += plan.slots

@@ -10,7 +10,7 @@ from itertools import repeat
 from typing import Any, Final, NamedTuple
 
 from kvql import errors
-from kvql.result import Notice, Result
+from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Namespace
@@ -67,7 +67,8 @@ async def merge(transaction: Transaction, call: Call) -> Result:
                 return explained(made.stages())
             names = PlannedNames(planner, plan, is_alone=False)
             await made.run(actions)
-            doubts = await _wrong_names(names, command) if made.count else []
+            if made.count:
+                await names.check_others(command)
     except errors.Error as e:
         e.item = e.part = 0  # clients do not number the steps of MERGE
         sql_context(call).places.clear()
@@ -77,18 +78,7 @@ async def merge(transaction: Transaction, call: Call) -> Result:
     notices = list(dict.fromkeys(expressions.notices(planner.context.builder)))
     for name in {one.table.namespace for one in planner.pairs if one.table.is_current} if notices else ():
         await correct_hints(transaction, call, name, notices)
-    return Result(row_count=made.count, notices=notices + doubts)
-
-
-async def _wrong_names(names: PlannedNames, command: pb.MergeCommand) -> list[Notice]:
-    """Return as a notice the error with which UPDATE or DELETE refuses a misspelt field. MERGE was released without."""
-    try:
-        await names.check_others(command)
-    except errors.Error as e:
-        if e.sqlstate != errors.UNKNOWN_COLUMN:
-            raise
-        return [Notice(f"MERGE changed some rows even though {e.message}", e.hint, errors.DOUBT)]
-    return []
+    return Result(row_count=made.count, notices=notices)
 
 
 def _check(clauses: Sequence[pb.MergeClause]) -> None:

@@ -8,10 +8,10 @@ searches the whole namespace until one pair has it. This search never makes the 
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Container, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from kvql import errors
 from kvql.errors import Error
@@ -30,7 +30,7 @@ from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.fields import EACH, EACH_MEMBER, FieldPath, json_in, shown, wild_depths
 from kvql_server.sql.expressions.misspelt_names import ANY, TRUE, Mention, Program, mentions
 from kvql_server.sql.expressions.scope import is_meant, source_of
-from kvql_server.sql.expressions.trees import Reference
+from kvql_server.sql.expressions.trees import Reference, Slot
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -216,28 +216,77 @@ class PlannedNames:
             await self._of(table).refuse(suspect, earlier)
 
     def _suspects(self, command: Command) -> Iterator[tuple[Reference, Sequence[str], Suspect]]:
-        """Yield the fields that no row had, each with its meaning and with its name as it is written."""
-        paths = self._planner.context.builder.paths
-        if all(path.found or not path.asked for path in paths.values()):
-            return
         # in these, the fields of the target do not choose the pairs
         computed = [one.expression for one in (*getattr(command, "assignments", ()), *command.returning)]
-        filters = _filters(command)
-        for expression, base, names in [one for one in self._planner.binder.bound if one.names]:
-            is_computed = any(expression is one for one in computed)
-            for mention in mentions(expression, TRUE if any(expression is one for one in filters) else ANY):
-                reference = names[mention.at].reference if mention.at in names else None
-                if reference is not None and reference.slot in self._plan.target.slots and is_computed:
-                    continue
-                while reference is not None and reference.slot.origin is not None and not reference.found.path:
-                    reference = reference.slot.origin
-                if reference is None or not mention.decides or not reference.found.path:
-                    continue
-                slot, found, columns, _ = reference
-                code = slot.code if columns is None else source_of(columns, found)[0]
-                field = paths.get((code, (*found.path, *mention.inside)))
-                if field is not None and field.asked and not field.found and not is_meant(mention.parts, found.path):
-                    yield reference, mention.parts, Suspect.of(field, base + mention.at + 1)
+        return _absent_fields(self._planner, _filters(command), computed, self._plan.target.slots)
+
+
+class SelectedNames:
+    """Finds misspelt field names in the query of an INSERT. Create it before the first write.
+
+    Such a statement often copies optional fields, and destroys nothing. So it is refused only if another field has
+    almost the same name.
+    """
+
+    def __init__(self, planner: Planner) -> None:
+        context = planner.context
+        self._planner = planner
+        self._sources = [
+            (one, WrongNames(context.transaction, context.call, one.table.namespace, context.builder))
+            for one in planner.pairs
+            if one.table.is_current and not one.table.of_members
+        ]
+
+    async def checked(self, pages: AsyncIterator[Any], query: pb.SelectCommand) -> AsyncIterator[Any]:
+        """Yield the query's pages. If they had any rows, raise 42703 at the end for a misspelt field."""
+        has_rows = False
+        async for page in pages:
+            has_rows = has_rows or len(page) > 0
+            yield page
+        for reference, _, suspect in _absent_fields(self._planner, [query.where]) if has_rows else ():
+            for source, names in self._sources:
+                if reference.slot in source.slots and _similar_name(suspect) is not None:
+                    await names.refuse(suspect, None)
+
+
+def _absent_fields(
+    planner: Planner,
+    filters: Sequence[pb.Expression],
+    computed: Sequence[pb.Expression] = (),
+    target: Container[Slot] = (),
+) -> Iterator[tuple[Reference, Sequence[str], Suspect]]:
+    """Yield the fields that no row had, each with its meaning and with its name as it is written.
+
+    ``filters`` are the conditions that cause no write if they are NULL. In the ``computed`` expressions, the fields of
+    the ``target`` are skipped.
+    """
+    paths = planner.context.builder.paths
+    if all(path.found or not path.asked for path in paths.values()):
+        return
+    for expression, base, names in [one for one in planner.binder.bound if one.names]:
+        is_computed = any(expression is one for one in computed)
+        for mention in mentions(expression, TRUE if any(expression is one for one in filters) else ANY):
+            reference = names[mention.at].reference if mention.at in names else None
+            if reference is not None and reference.slot in target and is_computed:
+                continue
+            while reference is not None and reference.slot.origin is not None and not reference.found.path:
+                reference = reference.slot.origin
+            if reference is None or not mention.decides or not reference.found.path:
+                continue
+            slot, found, columns, _ = reference
+            code = slot.code if columns is None else source_of(columns, found)[0]
+            field = paths.get((code, (*found.path, *mention.inside)))
+            if field is not None and field.asked and not field.found and not is_meant(mention.parts, found.path):
+                yield reference, mention.parts, Suspect.of(field, base + mention.at + 1)
+
+
+def _similar_name(suspect: Suspect) -> str | None:
+    """Return the name of a field that was seen, and that differs from the absent one by one typing error."""
+    for depth, step in enumerate(suspect.field.steps):
+        for name in suspect.field.names.get(depth, ()):
+            if name != step and is_slip(str(step), name):
+                return name
+    return None
 
 
 def _filters(command: Command) -> list[pb.Expression]:
@@ -263,17 +312,15 @@ def check_item(suspect: Suspect, source: Sequence[str]) -> None:
     """Raise 42703 if a field that no row of a function or subquery has differs by one typing error from a field that
     they have. Such rows cannot be searched as a namespace can. ``source`` is the name before that of the field."""
     steps = suspect.field.steps
-    for depth, step in enumerate(steps):
-        near = next((one for one in suspect.field.names.get(depth, ()) if is_slip(str(step), one)), None)
-        if near is not None:
-            field = short((".".join(source) or "value") + "".join([f"[{one!r}]" for one in steps]))
-            raise errors.error(
-                errors.UNKNOWN_COLUMN,
-                f"column {short(shown(steps))} does not exist: no row has it",
-                hint=f"{phrases.DID_YOU_MEAN.format(short(near))} if not, use {field}",
-                item=suspect.step,
-                part=pb.PART_STEP,
-            ).about(suggestion=short(near))
+    if (near := _similar_name(suspect)) is not None:
+        field = short((".".join(source) or "value") + "".join([f"[{one!r}]" for one in steps]))
+        raise errors.error(
+            errors.UNKNOWN_COLUMN,
+            f"column {short(shown(steps))} does not exist: no row has it",
+            hint=f"{phrases.DID_YOU_MEAN.format(short(near))} if not, use {field}",
+            item=suspect.step,
+            part=pb.PART_STEP,
+        ).about(suggestion=short(near))
 
 
 def _suspects(

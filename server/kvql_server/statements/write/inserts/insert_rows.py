@@ -43,6 +43,7 @@ from kvql_server.sql.expressions.trees import QUERIES, Slot
 from kvql_server.sql.operators.batches import ONE_ROW
 from kvql_server.sql.operators.projection import Feed, Projection
 from kvql_server.sql.planning.assignment_targets import EXPIRES_AT, TTL
+from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.write_plans import ValuesPlan
 from kvql_server.sql.planning.writes import NO_COLUMNS
 from kvql_server.sql.scans.explain import Stage
@@ -56,6 +57,7 @@ from kvql_server.statements.write.inserts import bulk_encoder
 from kvql_server.statements.write.inserts.bulk_encoder import EncodedRows, Encoder, Proposed, joined
 from kvql_server.statements.write.pair_validation import Admission
 from kvql_server.statements.write.updates.assignments import end_of, for_column, time_of
+from kvql_server.statements.write.wrong_names import SelectedNames
 from kvql_server.transaction import Transaction, write_set
 
 if TYPE_CHECKING:
@@ -595,8 +597,10 @@ class Selected:
         stages: list[Stage] = []
         slots: list[Slot] = []
         opened, transaction.names.opened = transaction.names.opened, {}
+        # REFRESH runs a stored query, which its user can't correct
+        check = None if call.principal.expands else partial(_with_checked_names, request.insert.select)
         try:
-            result = await select.select(transaction, inner, stages, slots)
+            result = await select.select(transaction, inner, stages, slots, check)
         except Error as e:
             if e.part == pb.PART_NAMESPACE:
                 e.item = max(e.item, 1) + 1  # the first namespace of the statement is the one after INTO
@@ -683,6 +687,10 @@ class Selected:
         _close(self._result)
         if self._spilled is not None:
             self._spilled.stored.file.close()
+
+
+def _with_checked_names(query: pb.SelectCommand, planner: Planner, pages: AsyncIterator[Any]) -> AsyncIterator[Any]:
+    return SelectedNames(planner).checked(pages, query)
 
 
 def row_caster(
