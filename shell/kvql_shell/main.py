@@ -106,7 +106,7 @@ def _shell(options: Arguments) -> int:
         raise Misuse(f'cannot read both data and statements from standard input; use -c: kvql {file} -c "SELECT …"')
     access = _access(options if file is None else replace(options, target=config.MEMORY), settings, output)
     if interactive:
-        access = _for_person(_ask_before_upgrade(access, output), output)
+        access = _for_person(access, output)
     with _session(access, options, output) as session:
         if file is not None:
             from kvql_shell.scripts.data_file import Opened
@@ -157,33 +157,6 @@ def _key_command(options: Arguments, settings: Config) -> int:
 
             session.file = Opened(file, session.client, output, is_script=True)
         return key_commands.run(session.client, statement, options, output)
-
-
-def _ask_before_upgrade(access: Access, output: Output) -> Access:
-    """Ask whether to upgrade a folder of an older release, and open it read-only unless the user agrees."""
-    from kvql.transport.local import pending_upgrade
-
-    parsed = access.target.parsed
-    place = os.path.expanduser(parsed.place)
-    if access.read_only or parsed.kind != "folder" or not os.access(place, os.W_OK):
-        return access
-    if (formats := pending_upgrade(place)) is None:
-        return access
-    output.info(f"The store in {parsed.place} has format {formats[0]}, from an older release of KVQL.")
-    output.info(f"To write to it, you must upgrade it to format {formats[1]}. Older releases then can't open it.")
-    while True:
-        try:
-            answer = input("Upgrade the store? [y]es, [N]o and open it read-only, or [q]uit: ").strip().lower()
-        except EOFError:
-            answer = "q"
-            output.info("")
-        if answer in ("y", "yes", "u", "upgrade"):
-            return access
-        if answer in ("", "n", "no", "r", "read-only"):
-            output.info("NOTICE: the store is open read-only, and keeps its format")
-            return replace(access, read_only=True)
-        if answer in ("q", "quit"):
-            raise SystemExit(exits.FINE)
 
 
 def _data_file(options: Arguments, settings: Config) -> str | None:
@@ -435,8 +408,6 @@ def _migrate(options: Arguments) -> int:
     access = _access(options, settings, output)
     if options.undo or options.baseline is not None or options.accept is not None:
         access.target.check_exists()
-    if options.status:
-        access = access.without_upgrade()
     is_dry = options.status or options.dry_run or options.preview
     with _session(access if is_dry else _for_person(access, output), options, output, is_dry=is_dry) as session:
         return migrate.Command(session.client, migrations, options, output).run()
@@ -449,7 +420,7 @@ def _ping(options: Arguments) -> int:
     _check_named(options.target, "TARGET")
     access = _access(options, config.load(os.environ), output)
     access.target.check_exists()
-    return check_fmt_schema_ping.ping(access.without_upgrade())
+    return check_fmt_schema_ping.ping(access)
 
 
 def _check_named(argument: str | None, name: str) -> None:

@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import signal
-import sys
 import threading
-import warnings
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Callable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from kvql import ast
-from kvql.errors import DoubtWarning, Error
+from kvql.errors import Error
 from kvql.protocol.origin import NO_CLAIMS, Claims
 from kvql_shell import config
 from kvql_shell.config import Target
-from kvql_shell.render.terminal_text import safe_lines
 
 if TYPE_CHECKING:
     from kvql.client import Client
@@ -49,15 +45,6 @@ class Access:
     is_default_server: bool = False
     """Whether the user has given a login without a target. The shell then chooses the first namespace."""
 
-    def without_upgrade(self) -> Access:
-        """Return the access for a command that only reads, so that a folder of an older release keeps its format."""
-        from kvql.transport.local import pending_upgrade
-
-        parsed = self.target.parsed
-        if parsed.kind == "folder" and pending_upgrade(os.path.expanduser(parsed.place)) is not None:
-            return replace(self, read_only=True)
-        return self
-
     def connect(self) -> Client:
         """Open a connection. Ask for the password if a server needs one and none was given."""
         from kvql.client import connect
@@ -71,35 +58,22 @@ class Access:
             return client
         if target.remote and self.password is None and target.password is None:
             self.password = config.ask_password(self.user or target.user, self.side)
-        with _printing_doubts():
-            client = connect(
-                self.target.text,
-                user=self.user,
-                password=self.password,
-                ca=self.ca,
-                insecure=self.plain_text,
-                read_only=self.read_only,
-                limits=self.limits,
-                application_name=self.claims.application,
-                comment=self.claims.comment,
-            )
+        client = connect(
+            self.target.text,
+            user=self.user,
+            password=self.password,
+            ca=self.ca,
+            insecure=self.plain_text,
+            read_only=self.read_only,
+            limits=self.limits,
+            application_name=self.claims.application,
+            comment=self.claims.comment,
+        )
         if self.is_default_server:
             from kvql_shell.default_server import start_namespace
 
             client.namespace = start_namespace(client)
         return client
-
-
-@contextlib.contextmanager
-def _printing_doubts() -> Iterator[None]:
-    """Print the warning about an upgraded store as a notice. Other warnings are shown as usual."""
-    with warnings.catch_warnings(record=True, action="always", category=DoubtWarning) as caught:
-        yield
-    for one in caught:
-        if one.category is DoubtWarning:
-            print(safe_lines(f"NOTICE: {one.message}"), file=sys.stderr)
-        else:
-            warnings.showwarning(one.message, one.category, one.filename, one.lineno)
 
 
 def _signal_again(number: int, handled: threading.Event) -> None:

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any
 
 import pytest
-from kvql_server.engines import base
+from kvql_server.engines import base, formats
 from kvql_server.engines.disk import manifest
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools.verify.check_store import examine
@@ -63,7 +63,7 @@ def convert(open_folder: Opener, disk: Disk) -> list[Any]:
     finally:
         engine.close_now()
     found = manifest.read(disk, FOLDER)
-    assert (found.format, found.checkpoint) == (manifest.FORMAT, None) and found.history
+    assert (found.format, found.checkpoint) == (formats.FOLDER, None) and found.history
     return before
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pymongo
 import pytest
-from kvql_server.engines.mongodb.records import FORMAT
+from kvql_server.engines import formats
 
 import kvql
 from tests.servers import Server
@@ -15,7 +15,7 @@ STORES = sorted(HERE.glob("mongodb-*.jsonl"))
 
 
 def test_a_store_of_the_present_format_is_kept():
-    assert HERE / f"mongodb-{FORMAT}.jsonl" in STORES
+    assert HERE / f"mongodb-{formats.MONGODB - 1}.jsonl" in STORES
 
 
 @pytest.mark.long
@@ -46,6 +46,6 @@ def test_pairs_history_users_and_indexes_are_there(kept, mongodb, tmp_path):
                 user.execute("SELECT value FROM admins")
     finally:
         server.stop()
-    assert ("converted the store" in server.logs[0].read_text()) == (kept.stem != f"mongodb-{FORMAT}")
+    assert "upgraded the store" in server.logs[0].read_text()
     with pymongo.MongoClient(mongodb.url(kept.stem)) as client:
-        assert client.get_database().store.find_one()["format"] == FORMAT
+        assert client.get_database().store.find_one()["format"] == formats.MONGODB

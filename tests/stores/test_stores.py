@@ -12,7 +12,6 @@ import kvql
 from tests.servers import Server, wait_until
 from tests.stores.make import HERE, content
 
-pytestmark = pytest.mark.filterwarnings("ignore:converted the store:kvql.DoubtWarning")
 STORES = sorted(path.parent for path in HERE.glob("*/expected.json"))
 
 

@@ -253,8 +253,6 @@ _UNNAMED_CODES = {
     "08003": "`InterfaceError`: The connection, pool or store has been closed. Open a new one.",
     "24000": "`InterfaceError`: The cursor or watch has been closed, so you need to create a new one. You get a "
     "`ProgrammingError` with this code if you fetch rows without first executing a statement that returns them.",
-    "55006": "`OperationalError`: The statement needs a newer storage format, but the store still uses an older "
-    "release's format. Stop every process that has the store open, and [upgrade them all](upgrading.md).",
 }
 
 

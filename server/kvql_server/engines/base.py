@@ -32,7 +32,6 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, Protocol, TypeA
 import msgspec
 
 from kvql.values import Value
-from kvql_server.engines.errors import CONVERTED as CONVERTED
 from kvql_server.engines.errors import BadAddress as BadAddress
 from kvql_server.engines.errors import Busy as Busy
 from kvql_server.engines.errors import Closed as Closed
@@ -44,6 +43,7 @@ from kvql_server.engines.errors import EngineError as EngineError
 from kvql_server.engines.errors import Locked as Locked
 from kvql_server.engines.errors import Nested as Nested
 from kvql_server.engines.errors import NewerFormat as NewerFormat
+from kvql_server.engines.errors import OlderRelease as OlderRelease
 from kvql_server.engines.errors import Opening as Opening
 from kvql_server.engines.errors import OutcomeUnknown as OutcomeUnknown
 from kvql_server.engines.errors import Outdated as Outdated

@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import ClassVar, Final
-
-CONVERTED: Final = "converted the store in %s from format %s to %s; older releases can no longer open it"
-"""The entry in the log for a change of the format."""
+from typing import ClassVar
 
 
 class EngineError(Exception):
@@ -97,6 +94,10 @@ class Opening(Locked):
     """Another program is opening or closing the store. A later attempt may succeed."""
 
     may_end = True
+
+
+class OlderRelease(Locked):
+    """A process of an older release has the folder open, so it can't be upgraded."""
 
 
 class Served(Locked):

@@ -11,7 +11,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, Literal, Protocol
 
 from kvql import errors
-from kvql_server.engines import base
+from kvql_server.engines import base, formats
 from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.system.clock import Clock
 
@@ -57,16 +57,16 @@ def in_folder(path: str, clock: Clock, *, is_brief: bool = False, **options: Any
     return assembly.for_server(path, clock=clock, **options)
 
 
-def pending_upgrade(path: str) -> tuple[int, int] | None:
-    """Return the format of a folder and today's format, if opening it for writing would upgrade it."""
+def changes_on_opening(path: str) -> bool:
+    """Return whether opening a folder for writing would upgrade its format, or let a backup's history expire."""
     from kvql_server.engines.disk import manifest
     from kvql_server.engines.disk.os_files import OsReader
 
     try:
-        found = manifest.read(OsReader(), path).format
+        found = manifest.read(OsReader(), path)
     except (OSError, base.EngineError):  # opening the store reports these
-        return None
-    return (found, manifest.FORMAT) if found < manifest.FORMAT else None
+        return False
+    return found.format < formats.FOLDER or found.copied_at > 0
 
 
 def has_files(path: str) -> bool:
@@ -98,22 +98,31 @@ def inherit_time(path: str, trusted: int) -> None:
 def beside_others(
     path: str, clock: Clock, *, read_only: bool, wait_s: float, syncs_late: bool = False
 ) -> ManagedEngine:
-    """Open the store in a folder that other programs may use, too. If its file system cannot do this, lock them out."""
+    """Open the store in a folder that other programs may use, too. If its file system cannot do this, lock them out.
+
+    An older store, a backup and a store on a full disk are opened read-only until the first write.
+    """
     from kvql_server.engines.disk.program_lock import CannotShare
     from kvql_server.engines.hashtable import assembly
 
     clock.follow_pauses()
     sync: Literal["always", "interval"] = "interval" if syncs_late else "always"
+
+    def until_first_write() -> ManagedEngine:
+        engine = assembly.for_program(path, clock, read_only=True, wait_s=wait_s, sync=sync)
+        assert engine.sharing is not None
+        engine.sharing.reopens_for_writes = True
+        return engine
+
     try:
+        if not read_only and changes_on_opening(path):
+            return until_first_write()
         return assembly.for_program(path, clock, read_only=read_only, wait_s=wait_s, sync=sync)
     except base.StoreFull as full:
         try:
-            engine = assembly.for_program(path, clock, read_only=True, wait_s=wait_s, sync=sync)
+            return until_first_write()
         except (base.EngineError, CannotShare):
             raise full from None
-        assert engine.sharing is not None
-        engine.sharing.is_cramped = True
-        return engine
     except CannotShare:
         if read_only:
             raise base.Locked(f"the store in {path} is in use by another process; stop that process first") from None

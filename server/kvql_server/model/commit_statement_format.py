@@ -151,7 +151,7 @@ def added(lines: str, more: str) -> str:
             continue
         if not new[0].startswith(UNDO_RECORD) and _limited_length(lines) + len(facts) > _WITH_FACTS_MAX:
             new = [_CUT_LINE, line_of((), "", UNKNOWN)]
-        elif text and len(lines) >= COMMIT_MAX and (_CUT_LINE in lines or len(without_facts(lines)) >= COMMIT_MAX):
+        elif text and len(lines) >= COMMIT_MAX and (_CUT_LINE in lines or len(_without_facts(lines)) >= COMMIT_MAX):
             new = [_CUT_LINE, line_of(names, "", facts)]
         lines += "".join([line for line in new if not _has(lines, line)])
     return lines
@@ -170,8 +170,8 @@ def has_digest(lines: str) -> bool:
     return _has(lines, _DIGEST_FACTS)
 
 
-def without_facts(lines: str) -> str:
-    """Return the lines as a release before format 14 reads them."""
+def _without_facts(lines: str) -> str:
+    """Return the lines with only their names and texts."""
     return lines.partition("\n")[0] + "".join([line_of(line.names, line.text) for line in parsed(lines)])
 
 

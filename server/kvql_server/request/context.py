@@ -117,6 +117,10 @@ class Call(Struct, eq=False):
         if not transaction.is_block:  # there only COMMIT fails, because a later statement may make space
             await self._admission.check_quotas(self, transaction.writes)
 
+    def only_previews(self, transaction: Transaction) -> bool:
+        """Return whether the writes will never be committed, so that the statement must not advance any counter."""
+        return transaction.is_preview or self.request.mode == pb.MODE_DRY_RUN
+
     async def preview_limit(self, transaction: Transaction) -> list[Notice]:
         """Return a notice if the writes of a preview would exceed the user's ``max_changed_rows``."""
         return await self._admission.preview_limit(self, transaction.writes)

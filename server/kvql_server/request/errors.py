@@ -52,6 +52,11 @@ def engine_error(error: base.EngineError) -> Error:
     if isinstance(error, base.Busy):
         hint = "wait for the other process to finish its statement or transaction, or resume it if it is suspended"
         return errors.error(errors.LOCK_NOT_AVAILABLE, str(error), hint=hint)
+    if isinstance(error, base.OlderRelease):
+        hint = "nothing was written; stop that process or upgrade its KVQL, and then try again"
+        return errors.error(errors.OBJECT_IN_USE, str(error), hint=hint)
+    if isinstance(error, base.Locked):  # the store could not be reopened for its first write
+        return errors.error(errors.CANNOT_CONNECT, str(error))
     if isinstance(error, base.Compacted):
         return errors.error(errors.COMPACTED, str(error))
     if isinstance(error, base.Closed):

@@ -369,6 +369,8 @@ class Transaction:
             self.snapshots, self.guards, self.writes, self.user, self.idempotency_key, time, admit, self.close
         )
         # take the new indexes away, because closing the transaction would remove them
+        if self.has_built_indexes and self.abilities.is_shared:
+            await self.indexes.rebuild_lost(base.at_once)
         built: list[Index] = [] if self._indexes is None else self._indexes.take_built()
         outcome: base.CommitOutcome | None = None
         try:

@@ -382,6 +382,20 @@ class IndexUse:
                 if index.unique and index.is_kept and index.name not in names:
                     self._writes.add(base.Delete(base.SYSTEM_NAMESPACE, dropping(storage, index.definition)), 0)
 
+    async def rebuild_lost(self, pause: base.Pause) -> None:
+        """Build the new indexes again if the engine has lost them, as it does when it reopens the store for writing."""
+        indexes = self._engine.indexes
+        for at, lost in enumerate(self.built):
+            if indexes.named(lost.namespace).get(lost.name) is lost:
+                continue
+            has_entries = lost.complete
+            if lost.pending is not None:
+                lost.pending.discard()
+            if has_entries:
+                self.built[at] = await indexes.build(lost.namespace, lost.definition, pause)
+            else:  # it was left to the bulk commit
+                self.built[at] = indexes.reserve(lost.namespace, lost.definition)
+
     def take_built(self) -> list[Index]:
         """Hand the new indexes over to the commit, which must call ``end_building``."""
         built = self.built

@@ -57,13 +57,7 @@ def start(client: Client) -> None:
     """Make the open transaction a preview."""
     command = pb.TransactionCommand(action=pb.TransactionCommand.PREVIEW)
     statement: Any = Prepared(lambda: pb.Request(transaction=command))
-    try:
-        client.run(statement)
-    except Error as e:
-        if e.sqlstate != errors.INVALID:
-            raise
-        message = f"this server (version {client.server_version}) doesn't support --preview"
-        raise errors.error(errors.NOT_SUPPORTED, message, hint="upgrade the server") from None
+    client.run(statement)
 
 
 def print_changes(client: Client, output: Output, hidden: str | None = None, *, commits: int = 1) -> None:

@@ -86,7 +86,7 @@ def run(named: config.Target, access: Access, options: Arguments, settings: conf
                 return exits.FAILED
             command = Command(source, named.parsed, options, output, copy_file.definition(source))
         else:
-            source = opened.enter_context(closing(_open_source(named, access.target, options, settings)))
+            source = opened.enter_context(closing(_open_source(named, options, settings)))
             source.exports = True  # include the pairs that only a jump of the clock hides
             command = Command(source, named.parsed, options, output)
             if access.target.parsed.kind == "folder" and source.foreign is None and not options.dry_run:
@@ -120,7 +120,7 @@ def _open_target(access: Access, options: Arguments, output: Output, opened: Exi
     return target
 
 
-def _open_source(named: config.Target, target: config.Target, options: Arguments, settings: config.Config) -> Client:
+def _open_source(named: config.Target, options: Arguments, settings: config.Config) -> Client:
     """Connect to a source that exists. It never gets the user or the password of the options for the target."""
     parsed = named.parsed
     if parsed.kind == "memory":
@@ -130,9 +130,6 @@ def _open_source(named: config.Target, target: config.Target, options: Arguments
     defaults = (os.environ, settings) if parsed.remote and parsed.password is None else ({}, config.Config())
     password = config.password(options.source_password_file, None, *defaults)
     access = Access(named, password=password, ca=os.environ.get("KVQL_CA") or settings.ca, side="source")
-    places = {os.path.realpath(os.path.expanduser(one.parsed.place)) for one in (named, target)}
-    if len(places) > 1:  # a copy within one store has to upgrade it anyway
-        access = access.without_upgrade()
     try:
         return access.connect()
     except Error as e:

@@ -62,7 +62,7 @@ def test_a_sound_store(open_folder: Opener, store: Path) -> None:
     done = run("verify", store, "--hash")
     assert done.exit_code == 0
     lines = done.output.splitlines()
-    assert lines[0].startswith("MANIFEST") and "format 16, store " in lines[0] and "epoch 1, 1 segment" in lines[0]
+    assert lines[0].startswith("MANIFEST") and "format 17, store " in lines[0] and "epoch 1, 1 segment" in lines[0]
     saved = "153 bytes 2 blocks, 1 pair" if open_folder is with_checkpoints else "213 bytes 1 key"
     assert " ".join(lines[1].split()) == f"{saved_file(store).name} {saved}, revision 1"
     assert open_folder is with_checkpoints or lines.pop(2).endswith("1 history record")
@@ -369,7 +369,7 @@ def test_status_of_a_stopped_store(open_folder: Opener, store: Path, monkeypatch
         "process": None,
         "url": None,
         "folder": str(store),
-        "format": 16,
+        "format": 17,
         "epoch": 1,
         "revision": RECORDS + 1,
         "closed": False,

@@ -72,9 +72,6 @@ def test_a_preview_shows_the_members_of_a_new_collection(run):
 @pytest.mark.parametrize(
     ("script", "words"),
     [
-        ("SELECT setval('tickets', 50)", "setval cannot run in a preview"),
-        ("INSERT INTO users VALUES (setval('tickets', 50), 'x')", "setval cannot run in a preview"),
-        ("LET n = (SELECT setval('tickets', 50))", "setval cannot run in a preview"),
         ("PURGE FROM users WHERE id = 2", "remove this statement to preview the rest"),
         ("VACUUM", "remove this statement to preview the rest"),
         ("CANCEL 1", "CANCEL cannot run in a preview"),
@@ -122,16 +119,6 @@ def test_the_commits_of_the_real_run_are_counted_for_the_row_limit(run, monkeypa
     counts = []
     monkeypatch.setattr(preview, "print_changes", lambda *_, commits: counts.append(commits))
     assert (run("./shop", "--preview", "-c", script)[0], counts) == (0, [commits])
-
-
-def test_a_server_without_previews_runs_nothing(run, monkeypatch):
-    def refuse(_):
-        raise errors.error(errors.INVALID, "unknown transaction command")
-
-    monkeypatch.setattr("kvql_server.executor.transactions.control._start_preview", refuse)
-    code, _, said = run("./shop", "--preview", "-c", "SELECT setval('tickets', 50)")
-    assert (code, "doesn't support --preview" in said) == (3, True)
-    assert ask("./shop", "SELECT nextval('tickets')") == [(1,)]
 
 
 def test_a_preview_needs_a_transaction_that_can_be_rolled_back(monkeypatch):
@@ -190,10 +177,10 @@ def test_migrations_and_their_undo_can_be_previewed(run):
     assert [row[:2] for row in changes(printed)] == [("INSERT", "orders"), ("INSERT", "users")]
 
 
-def test_setval_stops_the_preview_of_a_migration(run):
+def test_a_preview_leaves_sequences_as_they_were(run):
     Path("db").mkdir()
-    Path("db/001_set.kvql").write_text("SELECT setval('tickets', 50);")
-    assert run("migrate", "db", "./shop", "--preview")[0] == 3
+    Path("db/001_set.kvql").write_text("SELECT setval('tickets', 50); SELECT nextval('tickets');")
+    assert run("migrate", "db", "./shop", "--preview")[0] == 0
     assert ask("./shop", "SELECT nextval('tickets')") == [(1,)]
 
 

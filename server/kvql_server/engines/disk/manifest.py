@@ -13,32 +13,10 @@ from zlib import crc32
 
 import msgspec
 
-from kvql_server.engines import base
+from kvql_server.engines import base, formats
 from kvql_server.engines.disk.files import REBUILD, SEE, File, Files, Reader, write_all
 from kvql_server.engines.entries import Meta
 
-FORMAT: Final = 16
-"""The format of a store's files. It is increased when older releases would misread a new store. Since format 2, dropped
-namespaces keep their pairs under another name. Since format 3, data in the log may be escaped (``record.escape``).
-Since format 4, namespaces can have indexes: an older release would let pairs violate the unique ones. Since format 6,
-declared fields can have defaults: an older release would ignore them, and lose them when it changes the namespace.
-Since format 7, layers can take the place of the checkpoint. Since format 8, they can have the entries of indexes,
-which an older release would take for namespaces. Since format 9, the catalog can have constraints, sequences and views,
-which an older release would ignore. Since format 10, rows can have values that JSON lacks
-(``docs/internals/format/rows.md``). Since format 12, rows can be erased: an older release would ignore the marks in the
-log, and show the rows. ``docs/internals/format/folder.md`` lists what later formats have added."""
-STATEMENTS: Final = 11
-"""The first format whose log has the statements of commits. An older release takes such a record for damage."""
-ORIGINS: Final = 12
-"""The same for the origins of commits."""
-FACTS: Final = 13
-"""The same for the facts of puts."""
-READS: Final = 14
-"""The first format whose statements have facts. An older release would take these for their texts."""
-DIGESTS: Final = 15
-"""The first format whose history has read digests, and volumes with compressed pieces."""
-COMPRESSED: Final = 5
-"""The lowest format in etcd, where the log is compressed. It is otherwise the same as format 4."""
 NAME: Final = "MANIFEST"
 SPARE: Final = "HISTORY"
 """A copy of MANIFEST from the last change of the history. Only a repair reads it: no other file lists the volumes."""
@@ -151,7 +129,7 @@ class History(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Manifest(msgspec.Struct, frozen=True, kw_only=True):
-    format: int = FORMAT
+    format: int = formats.FOLDER
     store: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{16}$")]
     """The random id of the store: sixteen hexadecimal digits. A file with the id of another store is refused."""
     epoch: _Epoch = 0
@@ -215,8 +193,8 @@ def decode(data: bytes, path: str) -> Manifest:
         raise base.Corrupted(f"{path} is damaged: its checksum does not match; {REBUILD}")
     try:
         version = _decode_format(body).format
-        if version > FORMAT:
-            raise base.NewerFormat.of(path, version, FORMAT)
+        if version > formats.FOLDER:
+            raise base.NewerFormat.of(path, version, formats.FOLDER)
         return _decode_manifest(body)
     except (msgspec.DecodeError, RecursionError) as e:
         raise base.Corrupted(f"{path} is damaged: {e}; {SEE}") from None
@@ -249,7 +227,7 @@ def refuse_nested(folder: str) -> None:
 
 def opened_again(manifest: Manifest) -> Manifest:
     """Return the new MANIFEST (the list of files) for an opening of the store. It counts this opening."""
-    return msgspec.structs.replace(manifest, format=FORMAT, epoch=manifest.epoch + 1, copied_at=0)
+    return msgspec.structs.replace(manifest, format=formats.FOLDER, epoch=manifest.epoch + 1, copied_at=0)
 
 
 def write(files: Files, folder: str, manifest: Manifest) -> None:
@@ -257,7 +235,7 @@ def write(files: Files, folder: str, manifest: Manifest) -> None:
     path = os.path.join(folder, NAME)
     newest = manifest.format  # a copy keeps its format
     if files.compresses:
-        newest = max(newest, COMPRESSED)
+        newest = max(newest, formats.FOLDER_IN_ETCD_MIN)
     write_whole(files, path + ".tmp", encode(msgspec.structs.replace(manifest, format=newest)))
     files.rename(path + ".tmp", path)
     files.sync_folder(folder)

@@ -28,15 +28,13 @@ from typing import Any, Final, NoReturn
 
 import msgspec
 
-from kvql_server.engines import base
+from kvql_server.engines import base, formats
 from kvql_server.engines.etcd import etcd_pb2 as pb
 from kvql_server.engines.etcd.cluster import Cluster, delete, get, is_above, is_absent, is_value, put
 from kvql_server.engines.store_lock import Lock
 
 _log: Final = logging.getLogger(__name__)
 
-FORMAT: Final = b"11"
-"""``docs/internals/format/etcd.md`` lists what each format has added."""
 LEADER: Final = b"leader"
 BEAT: Final = b"beat"
 GATEWAYS: Final = b"gateways"
@@ -108,16 +106,16 @@ class Leadership(Lock):
 
     def _take_over(self, beat: bytes | None) -> None:
         found = self._cluster.get(self._format)
-        if found is not None and (not found.isdigit() or int(found) > int(FORMAT)):
-            raise base.NewerFormat.of(self._store, found.decode(errors="replace"), int(FORMAT))
+        if found is not None and (not found.isdigit() or int(found) > formats.ETCD):
+            raise base.NewerFormat.of(self._store, found.decode(errors="replace"), formats.ETCD)
         starts = [put(sequence.key, _encoded(sequence.last)) for sequence in self._sequences.values()]
         if not self._lead(
             [is_absent(self._leader), *([] if beat is None else [is_value(self._beat, beat)])],
-            [put(self._format, FORMAT), put(self._owner, self._token), *starts],
+            [put(self._format, str(formats.ETCD).encode()), put(self._owner, self._token), *starts],
         ):
             raise base.Locked(self._taken())
-        if found is not None and found != FORMAT:
-            _log.warning(base.CONVERTED, self._store, found.decode(), FORMAT.decode())
+        if found is not None and int(found) < formats.ETCD:
+            _log.warning(formats.UPGRADED, self._store, int(found), formats.ETCD)
 
     def _lead(self, conditions: Sequence[pb.Compare], writes: Sequence[pb.RequestOp]) -> bool:
         """Get a lease, and put the key ``leader`` under it if the conditions hold. Return whether this server leads."""

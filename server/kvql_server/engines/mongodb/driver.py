@@ -16,12 +16,12 @@ from bson import MaxKey
 from msgspec.structs import replace
 from pymongo import errors
 
-from kvql_server.engines import base
+from kvql_server.engines import base, formats
 from kvql_server.engines.mongodb.address import Address
 from kvql_server.engines.mongodb.conditions import TYPES, Document, needed, reaches_last_test, value_of, within
 from kvql_server.engines.mongodb.database import RESTORED, Choice, Header, Newest, Pair, Replaced, Silent, Totals
 from kvql_server.engines.mongodb.linearizable import Linearizable
-from kvql_server.engines.mongodb.records import FORMAT, Record, Span, as_record, encode
+from kvql_server.engines.mongodb.records import Record, Span, as_record, encode
 from kvql_server.engines.peers import Summary
 
 _LOG: Final = logging.getLogger("kvql.server")
@@ -284,8 +284,8 @@ class Driver:
 
     def _record_of(self, document: Document) -> Record:
         record = as_record(document["b"])
-        if (format := record.slot - _CONVERSION) > FORMAT:
-            self.failed = f"the store has format {format}, but this release only supports up to {FORMAT}; upgrade KVQL"
+        if (format := record.slot - _CONVERSION) > formats.MONGODB:
+            self.failed = str(base.NewerFormat.of("the store", format, formats.MONGODB))
             raise base.Unreachable(self.failed)
         record.slot = int(document["_id"])
         return record

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 from msgspec.structs import replace
 
 from kvql import errors
-from kvql_server.engines import base
+from kvql_server.engines import base, formats
 from kvql_server.engines.base import SYSTEM_NAMESPACE, CommitOutcome, Delete, Duplicate, Entry, Guard, Put, Write
 from kvql_server.engines.history_limits import HistoryLimit
 from kvql_server.engines.interests import Interest
@@ -28,7 +28,7 @@ from kvql_server.engines.mongodb.indexes import HIDDEN, Move, Stored, StoredInde
 from kvql_server.engines.mongodb.log import Log, check_clock
 from kvql_server.engines.mongodb.reading import Reader
 from kvql_server.engines.mongodb.recent_log_cache import Logged, Window
-from kvql_server.engines.mongodb.records import EMPTY, FORMAT, NEVER, Checkpoint, Record, encode, plus, span_of
+from kvql_server.engines.mongodb.records import EMPTY, NEVER, Checkpoint, Record, encode, plus, span_of
 from kvql_server.engines.mongodb.sequencer import CLAIM_S, Proposal, Sequencer
 from kvql_server.engines.mongodb.snapshots import Snapshot
 from kvql_server.engines.mongodb.upkeep import Upkeep
@@ -67,7 +67,7 @@ def _inside(draft: Draft) -> Iterator[None]:
 
 
 def new_header(slot: int) -> Header:
-    return Header(FORMAT, secrets.token_hex(8), secrets.token_hex(32), slot, encode(Checkpoint()))
+    return Header(formats.MONGODB, secrets.token_hex(8), secrets.token_hex(32), slot, encode(Checkpoint()))
 
 
 _MEMORY_SHARE: Final = 8
@@ -160,10 +160,8 @@ class MongoEngine:
                 header = await patiently(to.header)
             if header is None:
                 raise base.Unusable("the database does not contain a KVQL store")
-            if header.format not in range(1, FORMAT + 1):
-                raise base.NewerFormat(
-                    f"the store has format {header.format}, but this release only supports up to {FORMAT}; upgrade KVQL"
-                )
+            if header.format not in range(1, formats.MONGODB + 1):
+                raise base.NewerFormat.of("the store", header.format, formats.MONGODB)
             if header.slot < 0:
                 raise base.Unusable(
                     "a copy into this database is still running or has failed; "
@@ -182,10 +180,10 @@ class MongoEngine:
             log = Log(to, Window(found[0], records.as_checkpoint(header.checkpoint), _cache_bytes()), clock)
             clock.advance_to(found[0].time)
             await log.current()
-            if creates and header.format < FORMAT:
-                await patiently(to.upgrade, FORMAT)
-                _LOG.warning(base.CONVERTED, "MongoDB", header.format, FORMAT)
-                header = header._replace(format=FORMAT)
+            if creates and header.format < formats.MONGODB:
+                await patiently(to.upgrade, formats.MONGODB)
+                _LOG.warning(formats.UPGRADED, "MongoDB", header.format, formats.MONGODB)
+                header = header._replace(format=formats.MONGODB)
         except BaseException:
             await to.close()
             raise

@@ -17,9 +17,6 @@ from kvql.values import Json
 from kvql_server.engines.base import READS, Removed, WholeEntry
 from kvql_server.engines.entries import Meta
 
-FORMAT: Final = 9
-"""Since format 2, the catalog can have constraints, sequences and views. Since format 3, rows can have values that
-JSON lacks (``docs/internals/format/rows.md``). Since format 4, the log has the statements of commits."""
 NEVER: Final = 2**63 - 1
 RECORD_BYTES: Final = 15_000_000
 """The maximum size of a record. MongoDB allows a document 16 MiB."""

@@ -30,7 +30,6 @@ from kvql.hosts import process
 from kvql.support.imports import deferring_gc
 from kvql_server.engines import base, opening
 from kvql_server.engines.admin_interface import ManagedEngine, Sharing
-from kvql_server.engines.opening import pending_upgrade
 from kvql_server.frontends.local.shared import Shared, settings
 from kvql_server.request.errors import engine_error
 from kvql_server.request.origin import new_session
@@ -41,7 +40,7 @@ from kvql_server.system.settings import Settings
 if TYPE_CHECKING:
     from kvql_server.frontends.local.session import LocalSession
 
-__all__ = ["LocalStore", "Shared", "open_folder", "pending_upgrade"]
+__all__ = ["LocalStore", "Shared", "open_folder"]
 
 MEMORY: Final = ":memory:"
 
@@ -120,7 +119,6 @@ def open_folder(
     )
     sync = "always" if read_only else sync
     key = place + "\0" * read_only
-    formats = None if read_only or key in _open else pending_upgrade(place)
     with _open_lock:
         found = _open.get(key)
         if found is None or found.is_replaced():
@@ -141,8 +139,6 @@ def open_folder(
         if found.users == 1 and found.sharing is not None:
             _watch_layers(found, found.sharing)
     store = LocalStore(found, key, given)
-    if formats is not None and pending_upgrade(place) is None:  # it keeps its format while an older release has it open
-        store.notice = base.CONVERTED % (place, *formats)
     store.reopen = partial(
         open_folder, place, read_only=read_only, sync=sync, timeout=max(timeout, 10.0), limits=limits
     )
@@ -172,9 +168,11 @@ def _open_engine(place: str, clock: SystemClock, read_only: bool, sync: str, tim
             errors.CANNOT_CONNECT, f"cannot open the store in {place}: it is a file, not a folder", hint=hint
         )
     try:
-        if sync == "checkpoint":  # lock other programs out, because they follow only commits that are written
+        # This mode locks other programs out, because they follow only commits that are written. It can't start
+        # read-only, so an older store or a backup gets the more durable "interval" until it is opened again.
+        if sync == "checkpoint" and not opening.changes_on_opening(place):
             return opening.in_folder(place, clock, is_brief=True, sync=sync)
-        return opening.beside_others(place, clock, read_only=read_only, wait_s=timeout, syncs_late=sync == "interval")
+        return opening.beside_others(place, clock, read_only=read_only, wait_s=timeout, syncs_late=sync != "always")
     except base.Locked as e:
         hint = None
         if isinstance(e, base.Served):
@@ -212,8 +210,6 @@ class LocalStore:
     reopen: Callable[[], LocalStore] | None = None
     """Opens the same folder again, as a forked child must. None for other stores."""
     version = __version__
-    notice = ""
-    """Says that opening the store has upgraded its format, or is empty."""
 
     def __init__(self, shared: Shared, place: str | None, settings: Settings | None = None) -> None:
         self._shared, self._settings = shared, settings

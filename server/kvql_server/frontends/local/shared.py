@@ -235,6 +235,13 @@ class Shared:
                 executor.watches.look_again_for(None)
 
             self.sharing.watch_catalog(retention.RANGES, on_catalog)
+        self._choose_history(executor)
+        return executor
+
+    def _choose_history(self, executor: Executor) -> None:
+        """Store the setting ``history``, if the user has given it and the store can be written."""
+        from kvql_server.sql.history import retention
+
         if executor.settings.history and not (self.sharing is not None and self.sharing.read_only):
             try:
                 step(retention.choose(self.engine, executor.catalog, executor.settings.history))
@@ -242,7 +249,15 @@ class Shared:
                 raise engine_error(e) from e
             finally:
                 self.release()
-        return executor
+
+    def allow_writes(self) -> bool:
+        """Return whether this program may write. If the store was read-only until its first write, reopen it now."""
+        if self.sharing is None or not self.sharing.read_only:
+            return True
+        if not self.sharing.allow_writes():
+            return False
+        self._choose_history(self.executor)
+        return True
 
     @cached
     def turn(self) -> WriteTurn:

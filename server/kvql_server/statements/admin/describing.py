@@ -1,8 +1,7 @@
 """Carry out DESCRIBE, SHOW CREATE TABLE and SHOW TABLES. ``sql.ddl_printing`` prints the texts.
 
-Clients up to 0.7 copy a table by taking the rows of DESCRIBE apart with patterns, so keep the form of those rows. Newer
-clients use SHOW CREATE TABLE, so a new kind of part belongs in ``sql.ddl_printing.creation`` and
-``statements_for_copy``.
+Copies and exports read a table's definition from SHOW CREATE TABLE, so a new kind of part belongs in
+``sql.ddl_printing.creation`` and ``statements_for_copy``.
 """
 
 from __future__ import annotations

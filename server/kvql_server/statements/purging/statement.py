@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from kvql import ast, errors
 from kvql.language.names import counted, listed, short, sql_table
 from kvql.printer.words import members_of
-from kvql.result import Notice, Result, WarningNotice, metadata_meant
+from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import column_history
 from kvql_server.catalog.auth import ADMIN, of_view
@@ -83,11 +83,9 @@ def _engine(transaction: Transaction, call: Call) -> admin_interface.Erasing:
             "PURGE FROM is not supported on this store, because the underlying database keeps old copies of the data"
         )
         raise errors.error(errors.NOT_SUPPORTED, message, hint="use DELETE, and wait for the table's history to expire")
-    if call.request.mode in _COMMITTING_MODES:
-        if transaction.is_block:
-            hint = "PURGE cannot be rolled back; end the transaction first, or connect with autocommit"
-            raise errors.error(errors.ACTIVE_TRANSACTION, "PURGE cannot run inside a transaction block", hint=hint)
-        engine.check_erasure()
+    if call.request.mode in _COMMITTING_MODES and transaction.is_block:
+        hint = "PURGE cannot be rolled back; end the transaction first, or connect with autocommit"
+        raise errors.error(errors.ACTIVE_TRANSACTION, "PURGE cannot run inside a transaction block", hint=hint)
     return engine
 
 
@@ -301,13 +299,7 @@ class _Purge:
         known = {path.steps for path in paths if path.found}
         known.update((field.name,) for field in scope.fields)
         missing = {path.steps: path for path in paths if path.asked and path.steps not in known}
-        notices = []
-        for path in list(missing.values())[:_NAMED_MAX]:
-            notice = absent(path, scope)
-            # a warning, or a hint about metadata, would stop strict programs that were written for 0.5.0
-            hint = None if metadata_meant(notice) else notice.hint
-            notices.append(Notice(notice.message, hint).about(reason=notice.reason, subject=notice.subject))
-        return notices
+        return [absent(path, scope) for path in list(missing.values())[:_NAMED_MAX]]
 
     async def _notices(self, plans: list[Plan]) -> list[Notice]:
         transaction, call = self._transaction, self._call

@@ -13,13 +13,12 @@ import zlib
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from kvql_server.engines import base
+from kvql_server.engines import base, formats
 from kvql_server.tools.continuous_backup.errors import Broken, Refused
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-FORMAT: Final = 2
 _UNCOMPRESSED_FORMAT: Final = 1
 _LEVEL: Final = 1
 """Higher levels of zlib save little more, and take the CPU from the server."""
@@ -61,7 +60,7 @@ class Sealer:
         self._cipher = None if key is None else _cipher_of(key)
         self._digest_key = b"" if key is None else _derived(key, "digest", 32)
         self._key_id = _NO_KEY if key is None else _derived(key, "id", len(_NO_KEY))
-        header = _HEADER.pack(MAGIC, FORMAT, self._key_id)
+        header = _HEADER.pack(MAGIC, formats.BACKUP, self._key_id)
         self._header = header + _crc(header)
         self.extra_bytes = _HEADER_BYTES + (_CRC_BYTES if key is None else _NONCE_BYTES + _TAG_BYTES)
 
@@ -90,8 +89,8 @@ class Sealer:
         raise Broken(f"{self._url}/{name} is damaged")
 
     def _check_header(self, name: str, version: int, key_id: bytes) -> None:
-        if version > FORMAT:
-            raise base.NewerFormat.of(f"{self._url}/{name}", version, FORMAT)
+        if version > formats.BACKUP:
+            raise base.NewerFormat.of(f"{self._url}/{name}", version, formats.BACKUP)
         if key_id == self._key_id:
             return
         if self._cipher is None:

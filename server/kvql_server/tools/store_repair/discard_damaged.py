@@ -20,13 +20,13 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from kvql_server.engines import formats
 from kvql_server.engines.base import READS, SYSTEM_NAMESPACE, Transaction, members_storage
 from kvql_server.engines.disk import clock_file, manifest, record
 from kvql_server.engines.disk.files import Files, write_all
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.entries import Meta
-from kvql_server.engines.errors import CONVERTED
 from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.commit_times import read_lead
 from kvql_server.engines.hashtable.history_archive.keeper import Keeper
@@ -96,7 +96,7 @@ def log_empty_commit(files: Files, path: str) -> Folder:
     folder = Folder(files, path, manifest.opened_again(state.manifest), Lock())
     segment = folder.new_segment(reserves=False)
     if state.manifest.format < folder.manifest.format:
-        logger(_LOGGER_NAME).warning(CONVERTED, path, state.manifest.format, folder.manifest.format)
+        logger(_LOGGER_NAME).warning(formats.UPGRADED, path, state.manifest.format, folder.manifest.format)
     payload = record.encode_transactions([Transaction((), ())])[0]
     epoch = folder.manifest.epoch
     data, _ = record.frame(record.COMMIT, epoch, state.crc, state.revision + 1, state.revision, time, payload)

@@ -13,7 +13,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from kvql_server.engines import base
+from kvql_server.engines import base, formats
 from kvql_server.engines.base import Put
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.os_files import OsFiles
@@ -92,7 +92,7 @@ def test_an_old_store_opens_and_can_be_written(made: Path, etcd: FakeEtcd, caplo
         engine.close_now()
     assert follower.follow()
     assert follower.store.tables["a"].entries["again"].value == 2
-    assert any(one.levelname == "WARNING" and "converted the store" in one.message for one in caplog.records)
+    assert any(one.levelname == "WARNING" and "upgraded the store" in one.message for one in caplog.records)
 
 
 @pytest.mark.checkpoints
@@ -117,7 +117,7 @@ def test_a_copy_in_a_folder_is_not_compressed(etcd: FakeEtcd, tmp_path: Path) ->
     path = next((tmp_path / "copy").glob("checkpoint-*"))
     assert not checkpoint_file.read_header(OsFiles().open(str(path)), str(path))[0].compressed
     assert run("copy", "--from", tmp_path / "copy", "--to", "etcd://127.0.0.1/other").exit_code == 0
-    assert manifest.read(OsFiles(), str(tmp_path / "copy")).format == manifest.FORMAT  # older releases refuse it
+    assert manifest.read(OsFiles(), str(tmp_path / "copy")).format == formats.FOLDER  # older releases refuse it
     assert hash_of(tmp_path / "copy") == hash_of("etcd://127.0.0.1/other") == hash_of(URL)
 
 
@@ -253,7 +253,7 @@ def test_a_standby_of_an_older_release_goes_on_until_it_should_lead(
             errors.append(str(e))
 
     with monkeypatch.context() as newer:
-        newer.setattr(manifest, "COMPRESSED", manifest.FORMAT + 1)
+        newer.setattr(formats, "FOLDER_IN_ETCD_MIN", formats.FOLDER + 1)
         commit(engine, Put("a", "k", 1))
         engine.checkpoint()
     standby = threading.Thread(target=stand_by, daemon=True)
@@ -263,7 +263,7 @@ def test_a_standby_of_an_older_release_goes_on_until_it_should_lead(
     assert not errors
     engine.close_now()
     standby.join(WAIT_S)
-    newest = manifest.FORMAT
+    newest = formats.FOLDER
     refusal = f"has format {newest + 1}, but this release only supports formats up to {newest}; upgrade KVQL"
     assert len(errors) == 1 and f"MANIFEST {refusal}" in errors[0]
     assert caplog.text.count("this server cannot take over") == 1

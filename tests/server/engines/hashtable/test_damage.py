@@ -245,7 +245,7 @@ def test_a_newer_format_is_refused(open_folder: Opener, store: Path) -> None:
     ):
         open_folder(store)
     log.write_bytes(good)
-    body = manifest.read_bytes().rpartition(b"\n")[0].rpartition(b"\n")[0].replace(b'"format": 16', b'"format": 99')
+    body = manifest.read_bytes().rpartition(b"\n")[0].rpartition(b"\n")[0].replace(b'"format": 17', b'"format": 99')
     manifest.write_bytes(body + f"\n{zlib.crc32(body):08x}\n".encode())
     with pytest.raises(base.Corrupted, match="has format 99"):
         open_folder(store)

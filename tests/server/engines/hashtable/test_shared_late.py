@@ -4,8 +4,7 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from kvql_server.engines import base
-from kvql_server.engines.disk import manifest
+from kvql_server.engines import base, formats
 from kvql_server.engines.disk.program_lock import DIRTY, UNSURE
 from kvql_server.engines.hashtable import assembly
 from kvql_server.engines.hashtable.multiprocess import following
@@ -114,8 +113,8 @@ def test_programs_share_one_reservation_and_sync_no_commit(tmp_path):
 
 def test_it_is_refused_beside_an_older_release(tmp_path, monkeypatch):
     programs = Mixed(tmp_path / "store", 0)
-    monkeypatch.setattr(manifest, "FORMAT", manifest.FORMAT + 1)
-    with pytest.raises(base.Locked, match="open in an older format; close all processes"):
+    monkeypatch.setattr(formats, "FOLDER", formats.FOLDER + 1)
+    with pytest.raises(base.Locked, match="a process of an older KVQL release has it open"):
         programs.join(1)
     programs.run(0)
 

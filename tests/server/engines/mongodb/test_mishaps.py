@@ -15,10 +15,10 @@ import grpc
 import pymongo
 import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
-from kvql_server.engines import base
+from kvql_server.engines import base, formats
 from kvql_server.engines import mongodb as package
 from kvql_server.engines.base import Put
-from kvql_server.engines.mongodb import driver, engine, log, recent_log_cache, records
+from kvql_server.engines.mongodb import driver, log, recent_log_cache
 from kvql_server.engines.mongodb.database import Silent
 from kvql_server.engines.mongodb.engine import MongoEngine
 from kvql_server.system import exits
@@ -283,8 +283,7 @@ async def test_a_conversion_stops_the_servers_of_older_releases(opened, mongodb,
         older = await opened(url)
         await commit(older, Put("a", "k", 1))
         with monkeypatch.context() as patch:
-            for module in (driver, engine):
-                patch.setattr(module, "FORMAT", records.FORMAT + 1)
+            patch.setattr(formats, "MONGODB", formats.MONGODB + 1)
             newer = await opened(url)
             assert await commit(newer, Put("a", "k", 2)) == 2
             assert await values(await opened(url)) == {"k": 2}

@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING, Final, Protocol
 from kvql import errors
 from kvql.support.stepping import step
 from kvql_server.engines import base
-from kvql_server.engines.disk import manifest
 from kvql_server.engines.hashtable.lsm.index_build import IndexBuild, Pass
 from kvql_server.engines.hashtable.lsm.stored_index import section_name
 from kvql_server.engines.hashtable.maintenance import scheduling_inputs
@@ -89,7 +88,7 @@ class IndexBuilder:
             return False  # the engine has this index already
         if threads.is_on and not threads.may_wait:
             return False  # the statement runs alone, so it can't wait for the worker
-        return saver.folder.manifest.format == manifest.FORMAT and self.is_large(request.namespace)
+        return self.is_large(request.namespace)
 
     def _new_build(self, request: BuildRequest) -> IndexBuild:
         return IndexBuild(request.namespace, request.definition, self._host.saver.folder, request.temporary())
@@ -279,7 +278,7 @@ class IndexBuilder:
         this one would stay unsaved however much the namespace grew. If all pairs are still in the log, the index is
         saved together with them."""
         saver = self._host.saver
-        if saver.folder.manifest.format != manifest.FORMAT or not saver.stack.totals(index.namespace).pairs:
+        if not saver.stack.totals(index.namespace).pairs:
             return False
         return section_name(index) not in saver.stack.sections and self._host.can_change_files()
 

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Any, Final
 
-from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, SEQUENCE
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Unchanged
 from kvql_server.model.permitted_key_ranges import denied
@@ -48,7 +47,7 @@ async def keys_for(transaction: Transaction, call: Call, namespace: str, keys: l
     async def more(count: int) -> Iterator[int]:
         # Between BEGIN and COMMIT, take the numbers in a commit of their own. Otherwise, if several transactions insert
         # rows at the same time, only the first can commit. This is not possible if the namespace is not committed yet.
-        if transaction.is_block and call.request.mode != pb.MODE_DRY_RUN and record is not None and record.revision:
+        if transaction.is_block and not call.only_previews(transaction) and record is not None and record.revision:
             revision = record.revision
             last, _ = await change(call.engine, transaction.user, lambda within: take_apart(within, count, revision))
         else:

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put
-from kvql_server.engines.disk import manifest
 from kvql_server.engines.hashtable.lsm import level_map_edits, output
 from kvql_server.engines.hashtable.lsm.file import GONE
 from kvql_server.engines.hashtable.lsm.stack import merged, sources_of
@@ -275,21 +274,6 @@ def test_no_later_statement_waits_for_a_truncation(script, tmp_path, monkeypatch
         disk = SmallDisk(tmp_path, 1 << 40, monkeypatch.setattr)
         assert con.execute(f"SELECT count(*) FROM main AS OF REVISION {revision}").fetchall() == [(101,)]
     assert disk.written < 100_000
-
-
-def test_no_layer_is_written_beside_an_older_release(tmp_path, monkeypatch):
-    with monkeypatch.context() as patch:
-        patch.setattr(manifest, "FORMAT", 10)
-        older = as_program(tmp_path)
-    with kvql.connect(tmp_path, autocommit=True) as con:
-        con.execute("PUT k ?", [bytes(FILE_BYTES)])
-        with pytest.raises(kvql.Error, match="still uses the format of an older release"):
-            con.execute("VACUUM")
-    assert not list(tmp_path.glob("*.kvt"))
-    older.close_now()
-    with kvql.connect(tmp_path, autocommit=True) as con:
-        con.execute("VACUUM")
-        assert con.get("k") == bytes(FILE_BYTES)
 
 
 def removed_layers(folder):
