@@ -9,7 +9,6 @@ from __future__ import annotations
 import unicodedata
 from typing import Final, TypedDict, Unpack
 
-from kvql.protocol import phrases
 from kvql.span import Position, Span, position
 
 SYNTAX: Final = "42601"
@@ -38,6 +37,7 @@ FOREIGN_KEY_VIOLATION: Final = "23503"
 GENERATED_ALWAYS: Final = "428C9"
 SEQUENCE_LIMIT: Final = "2200H"
 NOT_READY: Final = "55000"
+OBJECT_IN_USE: Final = "55006"
 WRONG_OBJECT: Final = "42809"
 CHECK_OPTION: Final = "44000"
 INVALID_DEFINITION: Final = "42P16"
@@ -528,7 +528,7 @@ def time_overflow(message: str, span: Span | None = None) -> Error:
 
 def invalid_input(type_name: str, shown: str, hint: str | None = None) -> Error:
     """Create the error for a string that isn't a valid value of a type (22P02). ``shown`` is the string in quotes."""
-    made = error(BAD_CAST, f"invalid input syntax {phrases.FOR_TYPE}{type_name}: {shown}", hint=hint)
+    made = error(BAD_CAST, f"invalid input syntax for type {type_name}: {shown}", hint=hint)
     suffix = "" if type_name == "json" else f": {_double_quoted(shown)}"
     made.about(postgres_message=f"invalid input syntax for type {type_name}{suffix}")
     return made.about(reason=Reason.INVALID_TIME) if type_name.startswith(("date", "timestamp")) else made
@@ -536,7 +536,7 @@ def invalid_input(type_name: str, shown: str, hint: str | None = None) -> Error:
 
 def time_field_out_of_range(sqlstate: str, shown: str) -> Error:
     """Create the error for a date or time with an impossible part, such as month 13."""
-    problem = f"{phrases.TIME_FIELD} value out of range"
+    problem = "date/time field value out of range"
     made = error(sqlstate, f"{problem}: {shown}")
     return made.about(reason=Reason.INVALID_TIME, postgres_message=f"{problem}: {_double_quoted(shown)}")
 
@@ -580,7 +580,7 @@ def busy(message: str, *, wait_s: int = 0, hint: str = "") -> Error:
 
 def throttled(wait_s: int) -> Error:
     """Create the error for a login whose password is not checked, because too many have failed (53400)."""
-    return busy(phrases.THROTTLED, wait_s=wait_s).about(reason=Reason.LOGIN_THROTTLED)
+    return busy("too many failed logins", wait_s=wait_s).about(reason=Reason.LOGIN_THROTTLED)
 
 
 def is_throttled(refusal: Error) -> bool:

@@ -9,7 +9,6 @@ from msgspec import Struct
 
 from kvql.changes import Changes
 from kvql.errors import Error, Reason, SentFacts
-from kvql.protocol import phrases
 from kvql.values import Type
 
 
@@ -93,7 +92,7 @@ class WarningNotice(Notice):
 
 def skip_notice(why: str) -> Notice:
     """Create the notice that IF EXISTS or IF NOT EXISTS gives instead of an error."""
-    return Notice(why + phrases.SKIPPING).about(reason=Reason.SKIPPED)
+    return Notice(f"{why}, skipping").about(reason=Reason.SKIPPED)
 
 
 def metadata_meant(notice: Notice) -> str | None:

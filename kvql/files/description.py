@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from kvql import ast, errors
+from kvql import ast
 from kvql.files.host import Session
 from kvql.language.dialects import KVQL, POSTGRES
 from kvql.language.names import KEY, RESERVED, VALUE
@@ -20,7 +20,7 @@ from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 
 @dataclass(frozen=True, slots=True)
 class Description:
-    """The texts that DESCRIBE shows, by the names of their rows. Released clients read the same from an export."""
+    """The texts that DESCRIBE shows, by the names of their rows. The header of an old export has the same."""
 
     options: dict[str, str] = field(default_factory=dict)
     """Those of ``CARRIED_OPTIONS`` that are set."""
@@ -38,8 +38,6 @@ class Description:
     enums: dict[str, list[str]] = field(default_factory=dict)
     declared: dict[str, tuple[str, str]] = field(default_factory=dict)
     """The dialect and the exact text of parts such as ``index by_name``, ``column tag`` or ``view``."""
-    knows_dialects: bool = False
-    """Whether the server reports the dialects of parts. Such a server also has SHOW CREATE TABLE."""
     view: str = ""
     """The query, if this is a view."""
     view_options: dict[str, str] = field(default_factory=dict)
@@ -49,8 +47,6 @@ class Description:
     """False for a materialized view after WITH NO DATA."""
     readers: tuple[str, ...] = ()
     """The views that read it."""
-    other_options: tuple[str, ...] = ()
-    """The names of the options that are set, but not carried."""
     has_collections: bool = False
     """Whether some of its keys may be collections."""
 
@@ -77,13 +73,11 @@ class Description:
             keyed=bool(texts("key")),
             enums={enum: _labels(text) for enum, text in texts("enum").items()},
             declared={part: (dialect, text) for dialect, part, text in dialects if part},
-            knows_dialects=bool(dialects),
             view="".join(texts("view").values()),
             view_options=texts("view option"),
             materialized="".join(materialized.values()),
             has_data="no data" not in materialized,
             readers=tuple(texts("read by")),
-            other_options=tuple([option for option in settings if option not in CARRIED_OPTIONS]),
             has_collections=bool(texts("collections")),
         )
 
@@ -116,7 +110,7 @@ class Description:
 
     @property
     def pair(self) -> tuple[ast.Column, ast.Column]:
-        """The key and the value of a pair. Older servers do not know ``key.key`` and ``key.value``."""
+        """The key and the value of a pair. If a column hides them, they are ``key.key`` and ``key.value``."""
         before = (KEY,) * self.hides_pair
         return ast.Column((*before, KEY)), ast.Column((*before, VALUE))
 
@@ -143,9 +137,6 @@ def _labels(text: str) -> list[str]:
 
 
 def views_of(session: Session, kinds: Iterable[str] = ("view",)) -> list[str]:
-    """Return the views that the user may read. An older server and a foreign store have none."""
-    try:
-        rows: Iterable[Any] = () if session.foreign is not None else session.run("SHOW TABLES").rows
-    except errors.NotSupportedError:
-        return []
+    """Return the views that the user may read. A foreign store has none."""
+    rows: Iterable[Any] = () if session.foreign is not None else session.run("SHOW TABLES").rows
     return [name for name, kind, _ in rows if kind in kinds]

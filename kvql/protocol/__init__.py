@@ -7,7 +7,8 @@ Start with ``codec``, which converts values, rows and errors to protobuf message
   path from accepting a clause that it doesn't support.
 - ``inputs`` carries the client's rows, such as those of a file, to the statement that reads them. ``object_columns``
   holds JSON objects column by column.
-- ``phrases`` lists the parts of message texts that must not change, because released versions depend on them.
+- ``phrases`` builds messages and hints from other messages.
+- ``version`` has the version of the protocol, which a client checks on each connection.
 - ``keepalive`` and ``grpc_threads`` configure gRPC.
 
 ``docs/internals/protocol.md`` describes the protocol.

@@ -10,7 +10,6 @@ from typing import Any, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.replica.copies import PAIR_BYTES, Copy, Full, ServerClock
-from kvql.transport.failures import too_old
 from kvql.transport.reconnecting import Reconnector, Wait
 from kvql.transport.replica_stream import Following, Message, PairEvent
 from kvql.transport.wire import WireTransport
@@ -153,8 +152,6 @@ class Feed:
         assert start is not None
         if start.now:
             self._clock.report(start.now, time.monotonic(), asked_s)
-        elif self._options.replica:
-            raise too_old("replica=True")
         # the server's estimate also counts its indexes, and texts beyond ASCII twice
         if max(start.pairs * PAIR_BYTES, start.pair_bytes // 2) > self._copy.memory.limit:
             raise Full

@@ -15,12 +15,12 @@ from itertools import accumulate, chain
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvql import ast, errors
+from kvql.compiler.public_names import temporary_table_query
 from kvql.errors import Error, Reason
 from kvql.language.full_names import PUBLIC, InPublic, spelt
 from kvql.parser.dumps.reader import parse_again
 from kvql.parser.scripts import CopyRows, parse
 from kvql.result import Notice, Result
-from kvql.values.texts import quote
 
 if TYPE_CHECKING:
     from kvql.parser import Parsed
@@ -170,8 +170,7 @@ class Load:
         name = spelt(self._table)
         if isinstance(self._table, InPublic):
             name = f"{PUBLIC}.{name}"
-        query = f"SELECT 1 FROM pg_catalog.pg_class WHERE oid = to_regclass({quote(name)}) AND relpersistence = 't'"
-        [statement] = parse(query)
+        [statement] = parse(temporary_table_query(name))
         return bool(self._look_up(statement).rows)
 
     def _in_open_transaction(self) -> None:

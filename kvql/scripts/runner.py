@@ -234,10 +234,9 @@ class Runner(ABC):
         self.advanced(statements)
 
     def _let(self, statement: ast.Let, source: str) -> None:
-        from kvql.scripts import variables
-
-        in_transaction = self.client.transaction_state != "none"
-        value = variables.compute(statement, source, self.query, in_transaction=in_transaction)
+        """Have the server compute the value with one SELECT, and keep it for later statements."""
+        select = ast.Select((ast.Item(statement.value),))
+        value = _only_value(self.query(select, source))
         self.parameters[statement.name.text] = value
         self.assigned(statement.name.text, value)
 
@@ -376,3 +375,17 @@ class Runner(ABC):
             self.notice(Notice(f"in total, {load.stayed}"))
         else:
             self._answered(ast.Insert(ast.Name(""), (), ()), result)
+
+
+def _only_value(result: Result) -> Any:
+    """Return the value of a result that has one column and at most one row, or None if it has no row."""
+    if result.columns is None or len(result.columns) != 1:
+        raise errors.error(errors.SYNTAX, "subquery must return only one column")
+    rows = list(result.rows)
+    if len(rows) > 1:
+        raise errors.error(
+            errors.MORE_THAN_ONE_ROW,
+            "more than one row returned by a subquery used as an expression",
+            hint="add a WHERE clause or LIMIT 1, or use an aggregate: (SELECT max(value) …)",
+        )
+    return rows[0][0] if rows else None

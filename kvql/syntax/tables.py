@@ -11,9 +11,9 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from kvql import ast
 from kvql.compiler import reads
-from kvql.compiler.operands import AGGREGATES
 from kvql.compiler.parameters import Parameters
 from kvql.language.full_names import BesideWith
+from kvql.language.functions import Kind, is_of
 from kvql.language.names import CLOCKS
 from kvql.node import Node, changed, found, replaced
 
@@ -202,6 +202,6 @@ def _needs_rows(query: ast.Select) -> bool:
     constants = CLOCKS | {item.alias.text.lower() for item in query.items if item.alias and not found(item, ast.Column)}
     return (
         any(len(column.parts) > 1 or column.parts[0].lower() not in constants for column in found(query, ast.Column))
-        or any(call.name in AGGREGATES for call in found(query, ast.Call))
+        or any(is_of(call.name, Kind.AGGREGATE) for call in found(query, ast.Call))
         or bool(found(query, ast.Star))
     )

@@ -90,7 +90,7 @@ class DirectCalls:
 
         If the call was handed over, return its exchange. ``step`` runs one callback of the event loop, or waits for the
         given number of seconds. It returns False if the time has passed, or if the caller was interrupted.
-        ``hands_over`` says whether the server can move a large result to a stream of its own.
+        ``hands_over`` says whether a large result may be moved to a stream of its own.
         """
         conversation = self._conversation
         wanted = self._wanted

@@ -210,9 +210,6 @@ class SessionExchange(Outgoing):
                 self._failure = transaction_lost()
         elif outcome == "done":
             finish(self._result, response.done)
-            if self.request.notices:  # an older server doesn't send them back
-                own = decode_notices(self.request.notices)
-                self._result.notices += [notice for notice in own if notice not in self._result.notices]
         else:
             self.ticket = response.ticket
         self.ended = response.last

@@ -23,15 +23,6 @@ def too_long(size: int, most: int) -> Error:
     return error
 
 
-def too_old(feature: str) -> Error:
-    """Create the error for a watch whose server ignores changes of rights."""
-    error = errors.error(
-        errors.NOT_SUPPORTED, f"the server is too old for {feature}", hint="upgrade the server to 0.5.0 or later"
-    )
-    error.unsent = True
-    return error
-
-
 def outcome_unknown(why: str, count: int = 1) -> Error:
     """Create the error for ``count`` statements that were sent together and got no answer."""
     subject = "the statement was" if count == 1 else f"this and the {count - 1:,} statements after it were"

@@ -1,7 +1,7 @@
 """Prepare repeated statements on the server, so that a call needs only a number and parameters. This does no I/O.
 
 The first repetition of a statement is sent in full, and the same message asks the server to prepare it. The number is
-used only after the server has confirmed it, so an older server keeps getting full requests.
+used only after the server has confirmed it, because the server limits how many it keeps.
 
 In the client, a call is a copy of the statement's definition plus its parameters. It is shortened only when it is
 sent. If the session no longer has the statement by then, ``expand`` turns the call into an ordinary request.

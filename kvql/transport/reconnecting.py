@@ -48,8 +48,8 @@ class Remedy(Enum):
 def remedy_for(sqlstate: str, wait: Wait) -> Remedy:
     """Return what helps against the error with which a call has ended."""
     if wait is Wait.CONNECTION:
-        # further logins would count as guesses of the password
-        return Remedy.NONE if sqlstate in (errors.LOGIN_FAILED, errors.LIMIT) else Remedy.LEAVE
+        # further logins would count as guesses of the password, and a server that is too old stays so
+        return Remedy.NONE if sqlstate in (errors.LOGIN_FAILED, errors.LIMIT, errors.NOT_SUPPORTED) else Remedy.LEAVE
     match sqlstate:
         case errors.TOKEN_INVALID:
             return Remedy.LOG_IN

@@ -37,10 +37,6 @@ class Repeats:
     """The repeat keys of one connection. The server stores the outcome of a write under such a key."""
 
     def __init__(self) -> None:
-        self.on = False
-        """Whether the server supports repeat keys."""
-        self.runs = False
-        """Whether the server supports repeat keys for several writes in one request."""
         self._connection = os.urandom(12)
         self._keys = 0
         self._free: list[bytes] = []
@@ -61,8 +57,6 @@ class Repeats:
             if not inside or request.transaction.action != pb.TransactionCommand.COMMIT:
                 return  # without an open transaction, COMMIT changes nothing, so it needs no key
         elif inside or not COMMANDS[exchange.kind].writes or request.mode in _WITHOUT_EFFECT:
-            return
-        if _is_run(request) and not self.runs:
             return
         exchange.key = self.lend(request)
         exchange.owns_key = True
@@ -133,10 +127,3 @@ def changes_nothing(request: pb.Request) -> bool:
     begins = kind == "transaction" and request.transaction.action == pb.TransactionCommand.BEGIN
     command = COMMANDS[kind]
     return begins or (command.repeat and not command.writes) or request.mode in _WITHOUT_EFFECT
-
-
-def _is_run(request: pb.Request) -> bool:
-    if not request.HasField("write"):
-        return False
-    write = request.write
-    return len(write.keys) > 1 if write.each else len(write.statement_sizes) > 1

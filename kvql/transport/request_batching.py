@@ -110,7 +110,7 @@ class Conversation:
         request.id = next(self._ids)
         if keeps_key and request.repeat_key:
             exchange.key = request.repeat_key
-        elif self.repeats.on:
+        else:
             inside = request.lane in self._transactions and request.lane not in self._ending
             self.repeats.give(exchange, inside=inside)
         if exchange.bytes > REQUEST_BYTES_MAX and exchange.bytes > (most := message_bytes_max - ENVELOPE_BYTES):
@@ -294,8 +294,7 @@ class Conversation:
         if self.own_writes.revision:
             batch.min_revision = self.own_writes.revision
         for shared in self._single_keys.take(BATCH_BYTES_MAX, self._ids) if self._single_keys.waiting else ():
-            if self.repeats.on:
-                self.repeats.give(shared, inside=False)
+            self.repeats.give(shared, inside=False)
             self._outbox.append(shared)
         size = 0
         while self._outbox and (not size or size + self._outbox[0].bytes <= BATCH_BYTES_MAX):
@@ -345,7 +344,7 @@ class Conversation:
     def begin_direct(self, batch: pb.ClientBatch, call: pb.Request, *, writes: bool) -> None:
         """Complete a message whose only request is ``call``. Follow this with ``end_direct`` or ``adopt``."""
         call.id = next(self._ids)
-        if writes and self.repeats.on:
+        if writes:
             self.repeats.lend(call)
         batch.sends_during_waits = True
         if self.own_writes.revision:

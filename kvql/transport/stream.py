@@ -1,8 +1,7 @@
 """Read a large result on a stream of its own, so that a slow reader does not delay other statements.
 
 A new gRPC call costs as much as a small query. So a query starts on the session's stream, and the server hands it over
-to a stream of its own only if the result turns out to be large (``HandOverExchange``). Servers before 0.8.0 can't do
-that, so there every query that may be large gets its own stream from the start (``StreamExchange``).
+to a stream of its own only if the result turns out to be large (``HandOverExchange``).
 """
 
 from __future__ import annotations
@@ -262,9 +261,7 @@ class HandOverExchange(StreamExchange):
             if self._stopped:
                 raise cancelled() from None
             raise
-        if not in_session.complete:
-            in_session.abandon()  # after a reconnect, an older server is sending a large result in the session
-        elif not in_session.ticket:
+        if not in_session.ticket:
             self._finish()
             return result
         # After a lost connection, the same request is sent again. The ticket is unknown then, so the query starts anew.

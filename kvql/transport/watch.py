@@ -13,7 +13,7 @@ from kvql.errors import Error
 from kvql.protocol.codec import decode_error, decode_rows
 from kvql.result import Result, ResultColumn
 from kvql.transport.exchange import columns_of
-from kvql.transport.failures import no_answer, too_old
+from kvql.transport.failures import no_answer
 from kvql.transport.fetching import Fetching, Rows
 from kvql.transport.reconnecting import Reconnector, Wait
 from kvql.transport.stream import OwnStream
@@ -81,9 +81,6 @@ class WatchExchange(OwnStream, Fetching):
             self._columns = columns_of(response.rows_header)
         if response.HasField("error"):
             raise decode_error(response.error)
-        if response.HasField("rows_header") and self._request.watch.end_on_grant and not response.progress.now:
-            self.stop()
-            raise too_old("end_on_grant")
         rows = decode_rows(response.rows, trusted=True) if response.HasField("rows") else []
         if rows:  # a callback that reads the changed pair must find the change, even with max_read_lag
             self._transport.note_revision(max([row[1] for row in rows if type(row[1]) is int], default=0))

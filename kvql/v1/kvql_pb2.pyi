@@ -205,10 +205,9 @@ class _OpEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Op.ValueType], _bu
     """the only value that a query returns"""
     OP_STAR_OF: _Op.ValueType  # 37
     """orders.*: the columns of the namespace names[argument]. Like OP_STAR, it is the only step of its projection. If no
-    source has this name, or with an arity above 1 (language 3), it names a column as OP_COLUMN does, and stands for its fields.
+    source has this name, or with an arity above 1, it names a column as OP_COLUMN does, and stands for its fields.
     """
     OP_EXISTS: _Op.ValueType  # 38
-    """Language 2:"""
     OP_ARRAY_OF: _Op.ValueType  # 39
     """a JSON array of the values that a query returns"""
     OP_ROWS: _Op.ValueType  # 40
@@ -223,14 +222,14 @@ class _OpEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Op.ValueType], _bu
     OP_WINDOW: _Op.ValueType  # 43
     """The clause OVER. Its arity operands are the expressions of PARTITION BY, an OP_SORT for each of ORDER BY, and two
     OP_FRAME_END for the frame, if there is one. Then `argument` is its unit: 1 ROWS, 2 RANGE, 3 GROUPS.
-    Add 4 for EXCLUDE CURRENT ROW, 8 for EXCLUDE GROUP, or 12 for EXCLUDE TIES; older servers refuse these.
+    Add 4 for EXCLUDE CURRENT ROW, 8 for EXCLUDE GROUP, or 12 for EXCLUDE TIES.
     """
     OP_FRAME_END: _Op.ValueType  # 44
     """The start or the end of a frame. `argument` is 0 for PRECEDING, 1 for CURRENT ROW, 2 for FOLLOWING. Its operand is
     the offset; without one (arity 0), it is UNBOUNDED.
     """
     OP_EACH: _Op.ValueType  # 45
-    """Language 5. The first operand of each is an array; the first four give NULL for any other value.
+    """The first operand of each is an array; the first four give NULL for any other value.
     a[*].b[0][*] is a, OP_EACH, OP_EACH_FIELD, 0, OP_EACH_INDEX, OP_EACH_ITEMS.
     the array itself
     """
@@ -247,15 +246,13 @@ class _OpEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Op.ValueType], _bu
     OP_ITEM: _Op.ValueType  # 50
     """the variable names[argument] of the OP_FOR around it. Its operand repeats the array."""
     OP_EACH_VALUE: _Op.ValueType  # 51
-    """Language 6. They stand for .* where OP_EACH and OP_EACH_ITEMS stand for [*], also in Assignment.
+    """They stand for .* where OP_EACH and OP_EACH_ITEMS stand for [*], also in Assignment.
     an array of the values of an object, or NULL for anything else
     """
     OP_EACH_VALUES: _Op.ValueType  # 52
     """an array of the values of those items that are objects"""
     OP_TRY_CAST: _Op.ValueType  # 53
-    """Language 8:
-    like OP_CAST, but gives NULL for a value that cannot be converted
-    """
+    """like OP_CAST, but gives NULL for a value that cannot be converted"""
 
 class Op(_Op, metaclass=_OpEnumTypeWrapper): ...
 
@@ -312,10 +309,9 @@ OP_SUBQUERY: Op.ValueType  # 36
 """the only value that a query returns"""
 OP_STAR_OF: Op.ValueType  # 37
 """orders.*: the columns of the namespace names[argument]. Like OP_STAR, it is the only step of its projection. If no
-source has this name, or with an arity above 1 (language 3), it names a column as OP_COLUMN does, and stands for its fields.
+source has this name, or with an arity above 1, it names a column as OP_COLUMN does, and stands for its fields.
 """
 OP_EXISTS: Op.ValueType  # 38
-"""Language 2:"""
 OP_ARRAY_OF: Op.ValueType  # 39
 """a JSON array of the values that a query returns"""
 OP_ROWS: Op.ValueType  # 40
@@ -330,14 +326,14 @@ OP_SORT: Op.ValueType  # 42
 OP_WINDOW: Op.ValueType  # 43
 """The clause OVER. Its arity operands are the expressions of PARTITION BY, an OP_SORT for each of ORDER BY, and two
 OP_FRAME_END for the frame, if there is one. Then `argument` is its unit: 1 ROWS, 2 RANGE, 3 GROUPS.
-Add 4 for EXCLUDE CURRENT ROW, 8 for EXCLUDE GROUP, or 12 for EXCLUDE TIES; older servers refuse these.
+Add 4 for EXCLUDE CURRENT ROW, 8 for EXCLUDE GROUP, or 12 for EXCLUDE TIES.
 """
 OP_FRAME_END: Op.ValueType  # 44
 """The start or the end of a frame. `argument` is 0 for PRECEDING, 1 for CURRENT ROW, 2 for FOLLOWING. Its operand is
 the offset; without one (arity 0), it is UNBOUNDED.
 """
 OP_EACH: Op.ValueType  # 45
-"""Language 5. The first operand of each is an array; the first four give NULL for any other value.
+"""The first operand of each is an array; the first four give NULL for any other value.
 a[*].b[0][*] is a, OP_EACH, OP_EACH_FIELD, 0, OP_EACH_INDEX, OP_EACH_ITEMS.
 the array itself
 """
@@ -354,15 +350,13 @@ value, and the condition of WHEN if there is one.
 OP_ITEM: Op.ValueType  # 50
 """the variable names[argument] of the OP_FOR around it. Its operand repeats the array."""
 OP_EACH_VALUE: Op.ValueType  # 51
-"""Language 6. They stand for .* where OP_EACH and OP_EACH_ITEMS stand for [*], also in Assignment.
+"""They stand for .* where OP_EACH and OP_EACH_ITEMS stand for [*], also in Assignment.
 an array of the values of an object, or NULL for anything else
 """
 OP_EACH_VALUES: Op.ValueType  # 52
 """an array of the values of those items that are objects"""
 OP_TRY_CAST: Op.ValueType  # 53
-"""Language 8:
-like OP_CAST, but gives NULL for a value that cannot be converted
-"""
+"""like OP_CAST, but gives NULL for a value that cannot be converted"""
 Global___Op: _TypeAlias = Op  # noqa: Y015
 
 class _WriteMode:
@@ -479,9 +473,44 @@ PART_OPTION_VALUE: Part.ValueType  # 10
 Global___Part: _TypeAlias = Part  # noqa: Y015
 
 @_typing.final
-class LoginRequest(_message.Message):
+class HelloRequest(_message.Message):
     """── login ───────────────────────────────────────────────────────────────────────────────────────────────────────────"""
 
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HelloRequest: _TypeAlias = HelloRequest  # noqa: Y015
+
+@_typing.final
+class HelloReply(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PROTOCOL_FIELD_NUMBER: _builtins.int
+    protocol: _builtins.int
+    """The protocol version. This file describes version 1."""
+    def __init__(
+        self,
+        *,
+        protocol: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["protocol", b"protocol"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HelloReply: _TypeAlias = HelloReply  # noqa: Y015
+
+@_typing.final
+class LoginRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     USER_FIELD_NUMBER: _builtins.int
@@ -576,23 +605,17 @@ class Tokens(_message.Message):
     expires_in_s: _builtins.int
     """Seconds until the access token expires."""
     keeps_outcomes: _builtins.bool
-    """Whether the server supports Request.repeat_key. If it doesn't, never retry a write whose response was lost."""
+    """Always true: the server supports Request.repeat_key."""
     server_version: _builtins.str
-    """The version of the server, such as 0.1.0. To find out what it can do, use `features`."""
+    """The version of the server, such as 0.1.0. To find out what it can do, call Hello."""
     message_bytes_max: _builtins.int
     """The size in bytes of the largest message that the server accepts, or 0 if that limit is no more than 4 MiB."""
     @_builtins.property
     def features(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """What the server can do, for clients that must also work with older servers:
-          repeat_text  honour Request.repeat_key for a single-statement TextCommand
-          select_text  accept a TextCommand in Select
-          standalone   honour Request.standalone
-          repeat_runs  honour Request.repeat_key for a multi-statement WriteCommand
-          language_N   understand requests with Request.language = N; there is one such feature for each level from 2 up
-          hand_over    honour Request.may_hand_over and Request.ticket
-          member_columns  understand Values.member_names and Values.member_columns
+        """The properties of the server's store:
           loads        honour Request.is_load, and accept messages of at least 4 MiB
           all_active   every server is active; a client with several addresses should choose one at random
+        The list also has a constant set of other names, which you can ignore.
         """
 
     @_builtins.property
@@ -684,7 +707,7 @@ class ClientBatch(_message.Message):
     def prepare(self) -> _containers.RepeatedCompositeFieldContainer[Global___Request]:
         """Statements to prepare for this session. Give each request a new number in `prepared`, and list its parameters in
         `placeholders`. The server stores these requests without executing them. Don't use a number until the server has
-        confirmed it in ServerBatch.prepared. Older servers never confirm one.
+        confirmed it in ServerBatch.prepared.
         """
 
     def __init__(
@@ -932,12 +955,9 @@ class Request(_message.Message):
       are used for copying.
     """
     language: _builtins.int
-    """The highest language level that the request uses, such as 2 for a field or Op marked "language 2". Older servers
-    ignore unknown fields, so first check that Tokens.features contains the level (here, language_2). A server rejects
-    a level that it doesn't support with 0A000.
-    """
+    """Ignored."""
     postgres: _builtins.bool
-    """Language 3. Follow PostgreSQL's rules where they differ from KVQL's. Unquoted names in a TextCommand are
+    """Follow PostgreSQL's rules where they differ from KVQL's. Unquoted names in a TextCommand are
     lowercased.
     """
     time_zone: _builtins.str
@@ -957,29 +977,23 @@ class Request(_message.Message):
     names before it executes it.
     """
     locks_rows: _builtins.bool
-    """Set this if any query in the request has SelectCommand.locks. Otherwise the server ignores those locking clauses,
-    as older servers always do.
-    """
+    """Set this if any query in the request has SelectCommand.locks. Otherwise the server ignores those locking clauses."""
     application: _builtins.str
     """The application name shown by SHOW HISTORY VERBOSE, truncated to 63 characters. Send it with every request; a
-    transaction records the name sent with its COMMIT. Servers without language_4 ignore this field and the next.
+    transaction records the name sent with its COMMIT.
     """
     session_comment: _builtins.str
     """The default comment for commits, truncated to 1,024 bytes. A transaction records the comment sent with its COMMIT
     or, failing that, with its last write.
     """
     needs_namespace: _builtins.bool
-    """Make PUT, UPSERT, INSERT and PUSH fail with 3F000 if the namespace doesn't exist, instead of creating it. Servers
-    without language_6 ignore this field.
-    """
+    """Make PUT, UPSERT, INSERT and PUSH fail with 3F000 if the namespace doesn't exist, instead of creating it."""
     has_parameters: _builtins.bool
     """A hint that some of the statement's values came from parameters, so the client will probably run it again. The
-    server then prepares it on its first execution. The hint never changes a result, and older servers ignore it. Don't
-    combine it with idempotency_key, because older servers include this field when they check that a retry matches the
-    original request.
+    server then prepares it on its first execution. The hint never changes a result.
     """
     may_hand_over: _builtins.bool
-    """For `select` and `list` commands in a Session; requires the hand_over feature. The query runs outside any lane or
+    """For `select` and `list` commands in a Session. The query runs outside any lane or
     transaction, so `lane` and `on_error` are ignored. A small result arrives in a single Response. For a large result
     you get a `ticket` instead: to read the rows, resend the request to Select with that ticket.
     """
@@ -995,7 +1009,7 @@ class Request(_message.Message):
     call_id: _builtins.int
     """If one call of your API can make several commits, as executemany does with autocommit, choose a random nonzero ID
     and send it with each request of that call. The history records it, so that an undo can warn if it covers only
-    part of the call. Older servers ignore this field.
+    part of the call.
     """
     is_load: _builtins.bool
     """Drivers don't need this field. IMPORT sets it on a write that joins many batches of rows, if the server has the loads
@@ -1017,11 +1031,14 @@ class Request(_message.Message):
 
     @_builtins.property
     def inputs(self) -> _containers.RepeatedCompositeFieldContainer[Global___Input]:
-        """Language 3. Rows supplied by the client, for example from local files. INPUT sources refer to them by index."""
+        """Rows supplied by the client, for example from local files. INPUT sources refer to them by index."""
 
     @_builtins.property
     def in_public(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The names that the statement qualifies with `public.`. The server sends a notice if a temporary table shadows one."""
+        """Table names that the statement qualifies with `public.`, but that the command gives without their schema. They mean
+        the tables in public, whatever the search path is. Use this only for a name that occurs once in the request.
+        Otherwise, write public.NAME in the command and set `resolves`.
+        """
 
     @_builtins.property
     def parameters(self) -> Global___Values:
@@ -1037,14 +1054,14 @@ class Request(_message.Message):
 
     @_builtins.property
     def key_expressions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Expression]:
-        """Language 9. Keys that the server computes before it executes the command. Each expression replaces the next key in
+        """Keys that the server computes before it executes the command. Each expression replaces the next key in
         the command that consists of a single NUL character. It must return a string, and can't refer to columns.
         """
 
     @_builtins.property
     def notices(self) -> _containers.RepeatedCompositeFieldContainer[Global___Notice]:
         """Notices that the compiler found in the statement. If the command succeeds, the server adds them to the result, with
-        the severity NOTICE. Drivers don't need this field, and servers without language_9 ignore it.
+        the severity NOTICE. Drivers don't need this field.
         """
 
     @_builtins.property
@@ -1124,9 +1141,7 @@ class Request(_message.Message):
     @_builtins.property
     def vacuum(self) -> Global___VacuumCommand: ...
     @_builtins.property
-    def alter(self) -> Global___AlterCommand:
-        """Language 3:"""
-
+    def alter(self) -> Global___AlterCommand: ...
     @_builtins.property
     def drop(self) -> Global___DropCommand: ...
     @_builtins.property
@@ -1160,23 +1175,15 @@ class Request(_message.Message):
     @_builtins.property
     def purge_rows(self) -> Global___PurgeRowsCommand: ...
     @_builtins.property
-    def refresh_view(self) -> Global___RefreshViewCommand:
-        """Language 4."""
-
+    def refresh_view(self) -> Global___RefreshViewCommand: ...
     @_builtins.property
-    def push(self) -> Global___PushCommand:
-        """Language 5:"""
-
+    def push(self) -> Global___PushCommand: ...
     @_builtins.property
     def pop(self) -> Global___PopCommand: ...
     @_builtins.property
-    def show_diff(self) -> Global___ShowDiffCommand:
-        """Language 6:"""
-
+    def show_diff(self) -> Global___ShowDiffCommand: ...
     @_builtins.property
-    def transfer(self) -> Global___TransferCommand:
-        """Language 9:"""
-
+    def transfer(self) -> Global___TransferCommand: ...
     @_builtins.property
     def show_prefixes(self) -> Global___ListCommand: ...
     def __init__(
@@ -1544,7 +1551,7 @@ class Step(_message.Message):
     Bit 13 also marks the constant 1 that stands for the missing start of a slice.
     """
     clauses: _builtins.int
-    """Language 2. For OP_CALL: the number of further operands after the arguments and the FILTER. They are an OP_SORT for
+    """For OP_CALL: the number of further operands after the arguments and the FILTER. They are an OP_SORT for
     each expression of ORDER BY, and then an OP_WINDOW for OVER.
     """
     def __init__(
@@ -1719,7 +1726,7 @@ Global___RenameCommand: _TypeAlias = RenameCommand  # noqa: Y015
 
 @_typing.final
 class TransferCommand(_message.Message):
-    """Language 9: COPY KEY, COPY PREFIX, RENAME PREFIX, and RENAME KEY with INTO or ON CONFLICT. The source is the
+    """COPY KEY, COPY PREFIX, RENAME PREFIX, and RENAME KEY with INTO or ON CONFLICT. The source is the
     namespace in use. Fails with 02000 if a single key doesn't exist, and with 42809 for a table.
     """
 
@@ -1925,7 +1932,7 @@ class NamespacesCommand(_message.Message):
     Another namespace never has the same id, not even in another store.
     """
     tables: _builtins.bool
-    """Language 3. SHOW TABLES."""
+    """SHOW TABLES."""
     @_builtins.property
     def gateway(self) -> Global___GatewayState:
         """With `public`: the state of the gateway that asks, for `kvql-server status`."""
@@ -2013,7 +2020,7 @@ class Projection(_message.Message):
     def expression(self) -> Global___Expression: ...
     @_builtins.property
     def excluded(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Language 3. For OP_STAR and OP_STAR_OF: the names after EXCLUDE."""
+        """For OP_STAR and OP_STAR_OF: the names after EXCLUDE."""
 
     def __init__(
         self,
@@ -2158,8 +2165,7 @@ class SelectCommand(_message.Message):
 
     @_builtins.property
     def sources(self) -> _containers.RepeatedCompositeFieldContainer[Global___Source]:
-        """Language 2:
-        Any FROM clause, instead of namespace, alias, history and joins. as_of holds for all its namespaces. For PART_STEP,
+        """Any FROM clause, instead of namespace, alias, history and joins. as_of holds for all its namespaces. For PART_STEP,
         its expressions come after those of joins.
         """
 
@@ -2179,7 +2185,7 @@ class SelectCommand(_message.Message):
 
     @_builtins.property
     def grouping_sets(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupingSet]:
-        """Language 3. For PART_STEP, these expressions come after those of distinct_on.
+        """For PART_STEP, these expressions come after those of distinct_on.
         GROUPING SETS, with ROLLUP and CUBE written out.
         """
 
@@ -2373,15 +2379,15 @@ class Source(_message.Message):
         INTERSECT: Source._Kind.ValueType  # 13
         EXCEPT: Source._Kind.ValueType  # 14
         INPUT: Source._Kind.ValueType  # 15
-        """language 3: `query` is an index into Request.inputs"""
+        """`query` is an index into Request.inputs"""
         SUMMARY: Source._Kind.ValueType  # 16
-        """language 3: a row for each column of `query`, as SUMMARIZE returns it"""
+        """a row for each column of `query`, as SUMMARIZE returns it"""
         SAMPLE: Source._Kind.ValueType  # 17
-        """language 3: TABLESAMPLE of the NAMESPACE before it. `expressions` has the percentage, and the seed"""
+        """TABLESAMPLE of the NAMESPACE before it. `expressions` has the percentage, and the seed"""
         MEMBERS: Source._Kind.ValueType  # 18
-        """language 5: MEMBERS OF `name`"""
+        """MEMBERS OF `name`"""
         REPORT: Source._Kind.ValueType  # 19
-        """language 7: the rows of `show_diff`, `show_history` or `show_prefixes`"""
+        """the rows of `show_diff`, `show_history` or `show_prefixes`"""
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     UNSPECIFIED: Source.Kind.ValueType  # 0
@@ -2409,15 +2415,15 @@ class Source(_message.Message):
     INTERSECT: Source.Kind.ValueType  # 13
     EXCEPT: Source.Kind.ValueType  # 14
     INPUT: Source.Kind.ValueType  # 15
-    """language 3: `query` is an index into Request.inputs"""
+    """`query` is an index into Request.inputs"""
     SUMMARY: Source.Kind.ValueType  # 16
-    """language 3: a row for each column of `query`, as SUMMARIZE returns it"""
+    """a row for each column of `query`, as SUMMARIZE returns it"""
     SAMPLE: Source.Kind.ValueType  # 17
-    """language 3: TABLESAMPLE of the NAMESPACE before it. `expressions` has the percentage, and the seed"""
+    """TABLESAMPLE of the NAMESPACE before it. `expressions` has the percentage, and the seed"""
     MEMBERS: Source.Kind.ValueType  # 18
-    """language 5: MEMBERS OF `name`"""
+    """MEMBERS OF `name`"""
     REPORT: Source.Kind.ValueType  # 19
-    """language 7: the rows of `show_diff`, `show_history` or `show_prefixes`"""
+    """the rows of `show_diff`, `show_history` or `show_prefixes`"""
 
     KIND_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
@@ -2449,18 +2455,16 @@ class Source(_message.Message):
 
     @_builtins.property
     def definitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___FieldDefinition]:
-        """Language 3. For a function: the types of `columns`, as in AS t (sku text)."""
+        """For a function: the types of `columns`, as in AS t (sku text)."""
 
     @_builtins.property
     def show_diff(self) -> Global___ShowDiffCommand:
-        """Language 7. A REPORT has one of these three. For PART_STEP, their expressions follow those of all queries."""
+        """A REPORT has one of these three. For PART_STEP, their expressions follow those of all queries."""
 
     @_builtins.property
     def show_history(self) -> Global___ShowHistoryCommand: ...
     @_builtins.property
-    def show_prefixes(self) -> Global___ListCommand:
-        """language 9"""
-
+    def show_prefixes(self) -> Global___ListCommand: ...
     def __init__(
         self,
         *,
@@ -2529,7 +2533,7 @@ class Assignment(_message.Message):
     REMOVE_FIELD_NUMBER: _builtins.int
     IN_ITEM_FIELD_NUMBER: _builtins.int
     remove: _builtins.bool
-    """Language 5. REMOVE instead of SET. The new value must be the constant NULL."""
+    """REMOVE instead of SET. The new value must be the constant NULL."""
     @_builtins.property
     def path(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Names as in OP_COLUMN."""
@@ -2540,12 +2544,12 @@ class Assignment(_message.Message):
     def target(self) -> Global___Expression:
         """Instead of path, for an item of a list: items[0].price. It is an OP_COLUMN, to which OP_FIELD and OP_INDEX are applied.
         Its steps do not count for PART_STEP.
-        In language 5, it can also have OP_EACH and the three after it.
+        It can also have OP_EACH and the three after it.
         """
 
     @_builtins.property
     def in_item(self) -> Global___Expression:
-        """Language 5. With OP_FOR, path or target names the array, and this is the place to change. It has the form of a
+        """With OP_FOR, path or target names the array, and this is the place to change. It has the form of a
         target that begins with the variable, with only constants in brackets.
         """
 
@@ -2595,7 +2599,6 @@ class InsertCommand(_message.Message):
     ttl_ms: _builtins.int
     """The time to live in milliseconds, or 0 for no expiry."""
     alias: _builtins.str
-    """Language 3:"""
     default_values: _builtins.bool
     """DEFAULT VALUES: one row; `columns`, `values` and `width` are empty."""
     overriding: _builtins.str
@@ -2604,10 +2607,10 @@ class InsertCommand(_message.Message):
     """INSERT OR …: IGNORE or REPLACE."""
     separate_rows: _builtins.bool
     """Each row stands for an INSERT of its own. If foreign keys could treat such statements differently than this one,
-    it fails with 22023 or 23503; then send them one by one. Older servers ignore this field.
+    it fails with 22023 or 23503; then send them one by one.
     """
     members: _builtins.bool
-    """Language 5. INSERT INTO MEMBERS OF. The columns are key, key.type, member, score, value and key.expires_at."""
+    """INSERT INTO MEMBERS OF. The columns are key, key.type, member, score, value and key.expires_at."""
     @_builtins.property
     def columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The columns: key, value, key.ttl, key.expires_at, or declared fields. If empty: key and value, or all
@@ -2667,22 +2670,22 @@ class OnConflict(_message.Message):
     TARGET_WHERE_FIELD_NUMBER: _builtins.int
     TARGET_EXPRESSIONS_FIELD_NUMBER: _builtins.int
     constraint: _builtins.str
-    """Language 3. ON CONSTRAINT."""
+    """ON CONSTRAINT."""
     @_builtins.property
     def assignments(self) -> _containers.RepeatedCompositeFieldContainer[Global___Assignment]: ...
     @_builtins.property
     def where(self) -> Global___Expression: ...
     @_builtins.property
     def target(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The columns in parentheses: `key`, or (language 3) those of a unique index."""
+        """The columns in parentheses: `key`, or those of a unique index."""
 
     @_builtins.property
     def target_where(self) -> Global___Expression:
-        """Language 3. The WHERE after the columns, which selects a partial index. Its steps do not count for PART_STEP."""
+        """The WHERE after the columns, which selects a partial index. Its steps do not count for PART_STEP."""
 
     @_builtins.property
     def target_expressions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Expression]:
-        """The expressions of a unique index. `target` has an empty text in the place of each, which older servers refuse.
+        """The expressions of a unique index. `target` has an empty text in the place of each.
         Their steps do not count for PART_STEP.
         """
 
@@ -2727,14 +2730,11 @@ class UpdateRowsCommand(_message.Message):
     it remain; the error says how many pairs they have changed. Done.completed is the number of commits.
     """
     alias: _builtins.str
-    """Language 2:
-    Another name for the namespace in this statement.
-    """
+    """Another name for the namespace in this statement."""
     members: _builtins.bool
-    """Language 5. UPDATE MEMBERS OF."""
+    """UPDATE MEMBERS OF."""
     lease_ms: _builtins.int
-    """Language 6:
-    Not 0 if the other fields are the expansion of a TAKE with this lease. The statement then fails with 25001 inside a
+    """Not 0 if the other fields are the expansion of a TAKE with this lease. The statement then fails with 25001 inside a
     transaction, and with 42809 if the table is not a queue.
     """
     job_wait_ms: _builtins.int
@@ -2798,7 +2798,7 @@ class DeleteRowsCommand(_message.Message):
     """As in UpdateRowsCommand."""
     alias: _builtins.str
     members: _builtins.bool
-    """Language 5. DELETE FROM MEMBERS OF."""
+    """DELETE FROM MEMBERS OF."""
     @_builtins.property
     def where(self) -> Global___Expression: ...
     @_builtins.property
@@ -2958,7 +2958,7 @@ class TruncateCommand(_message.Message):
     restart_identity: _builtins.bool
     @_builtins.property
     def others(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Language 3: further namespaces, CASCADE and RESTART IDENTITY."""
+        """further namespaces, CASCADE and RESTART IDENTITY."""
 
     def __init__(
         self,
@@ -2990,7 +2990,7 @@ class RestoreCommand(_message.Message):
     namespace: _builtins.str
     """RESTORE FROM ns, without keys. Empty for the namespace in use."""
     batch_size: _builtins.int
-    """BATCHES, as in UpdateRowsCommand. Cannot be combined with keys. A server before 0.3.0 makes one commit."""
+    """BATCHES, as in UpdateRowsCommand. Cannot be combined with keys."""
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """RESTORE k, …: keys in the namespace in use. Fails with 02000 if a key exists neither then nor now."""
@@ -3039,9 +3039,7 @@ class RestoreRevisionCommand(_message.Message):
         DO_NOTHING: RestoreRevisionCommand._OnConflict.ValueType  # 1
         DO_UPDATE: RestoreRevisionCommand._OnConflict.ValueType  # 2
         KEEP_LATER: RestoreRevisionCommand._OnConflict.ValueType  # 3
-        """Language 4."""
         MERGE: RestoreRevisionCommand._OnConflict.ValueType  # 4
-        """Language 5."""
 
     class OnConflict(_OnConflict, metaclass=_OnConflictEnumTypeWrapper): ...
     FAIL: RestoreRevisionCommand.OnConflict.ValueType  # 0
@@ -3049,9 +3047,7 @@ class RestoreRevisionCommand(_message.Message):
     DO_NOTHING: RestoreRevisionCommand.OnConflict.ValueType  # 1
     DO_UPDATE: RestoreRevisionCommand.OnConflict.ValueType  # 2
     KEEP_LATER: RestoreRevisionCommand.OnConflict.ValueType  # 3
-    """Language 4."""
     MERGE: RestoreRevisionCommand.OnConflict.ValueType  # 4
-    """Language 5."""
 
     @_typing.final
     class Counter(_message.Message):
@@ -3084,14 +3080,14 @@ class RestoreRevisionCommand(_message.Message):
     """The last commit to undo. The default is `first`."""
     on_conflict: Global___RestoreRevisionCommand.OnConflict.ValueType
     whole_history: _builtins.bool
-    """Language 7. In place of `first` and `last`: search the whole history for the commits that satisfy `where`."""
+    """In place of `first` and `last`: search the whole history for the commits that satisfy `where`."""
     @_builtins.property
     def where(self) -> Global___Expression:
-        """Language 4. Undo only the commits that satisfy this condition, which is that of ShowHistoryCommand."""
+        """Undo only the commits that satisfy this condition, which is that of ShowHistoryCommand."""
 
     @_builtins.property
     def counters(self) -> _containers.RepeatedCompositeFieldContainer[Global___RestoreRevisionCommand.Counter]:
-        """Language 4. The columns from whose present values the undo subtracts what the commits have added."""
+        """The columns from whose present values the undo subtracts what the commits have added."""
 
     def __init__(
         self,
@@ -3125,7 +3121,7 @@ class DescribeCommand(_message.Message):
     namespace: _builtins.str
     as_declared: _builtins.bool
     """For a copy: add rows whose `kind` names a dialect (kvql, postgres), each with the exact text of one part in the
-    dialect of its declaration. Older servers add none, and newer ones at least one row without a name.
+    dialect of its declaration. There is at least one row without a name.
     """
     history_room: _builtins.bool
     """Return only the row (history, room, n): the history can keep a change of about n pairs, and none if n is 0. There is no
@@ -3159,11 +3155,11 @@ class ShowCreateCommand(_message.Message):
     as_declared: _builtins.bool
     """Return a row for each part of the definition, as a copy needs it. Its columns are `part` (such as "index by_name"),
     `rules` (the dialect in which it was declared), `statement` (in that dialect) and `translation` (the statement
-    under KVQL's rules, or NULL if it is the same). Older servers ignore this field, and return their one column.
+    under KVQL's rules, or NULL if it is the same).
     """
     with_rules: _builtins.bool
     """Return a script in which each statement has the dialect that keeps its meaning. Its columns are `rules` and
-    `statement`. Older servers ignore this field too.
+    `statement`.
     """
     def __init__(
         self,
@@ -3194,7 +3190,7 @@ class ShowHistoryCommand(_message.Message):
     """Empty for all namespaces."""
     limit: _builtins.int
     verbose: _builtins.bool
-    """Language 4. Add the columns application, session and system_user."""
+    """Add the columns application, session and system_user."""
     @_builtins.property
     def where(self) -> Global___Expression: ...
     def __init__(
@@ -3259,9 +3255,9 @@ class ShowDiffCommand(_message.Message):
     """In place of the states: compare all namespaces before the commit `first` and after `last`, whose default is `first`."""
     last: _builtins.int
     verbose: _builtins.bool
-    """Language 7. Add rows for changed expiry times and definitions."""
+    """Add rows for changed expiry times and definitions."""
     transaction: _builtins.bool
-    """Language 7. In place of the states: show the uncommitted changes of the current transaction."""
+    """In place of the states: show the uncommitted changes of the current transaction."""
     @_builtins.property
     def old_state(self) -> Global___ShowDiffCommand.State: ...
     @_builtins.property
@@ -3270,7 +3266,7 @@ class ShowDiffCommand(_message.Message):
 
     @_builtins.property
     def where(self) -> Global___Expression:
-        """Language 7. Show only the changes of the commits that satisfy this condition, which is that of ShowHistoryCommand.
+        """Show only the changes of the commits that satisfy this condition, which is that of ShowHistoryCommand.
         Without `first`, search the whole history for them.
         """
 
@@ -3364,7 +3360,7 @@ class TransactionCommand(_message.Message):
     """The savepoint, for SAVEPOINT, ROLLBACK_TO and RELEASE: 1 to 64 printable characters, case-insensitive."""
     read_committed: _builtins.bool
     """For BEGIN: use READ COMMITTED, so that each statement sees the latest commits. The transaction is serializable if
-    this isn't true. It is always serializable on MongoDB and on older servers.
+    this isn't true. It is always serializable on MongoDB.
     """
     immediate: _builtins.bool
     """For BEGIN: lock every namespace that the user can write to, so that nobody else can write to them."""
@@ -3404,7 +3400,7 @@ class AssertCommand(_message.Message):
 
     @_builtins.property
     def subqueries(self) -> _containers.RepeatedCompositeFieldContainer[Global___SelectCommand]:
-        """Takes the place of Request.queries, for servers without language_2. Each subquery is used once. A subquery has one
+        """An alternative to Request.queries. Each subquery is used once. A subquery has one
         column and at most one row (otherwise 21000); without a row its value is NULL. All are executed before the condition
         is computed.
         """
@@ -3444,9 +3440,7 @@ class CreateNamespaceCommand(_message.Message):
     namespace: _builtins.str
     if_not_exists: _builtins.bool
     table: _builtins.bool
-    """Language 3:
-    Written CREATE TABLE: the name may contain underscores.
-    """
+    """Written CREATE TABLE: the name may contain underscores."""
     no_data: _builtins.bool
     """WITH NO DATA."""
     on_commit: _builtins.str
@@ -3454,7 +3448,7 @@ class CreateNamespaceCommand(_message.Message):
     unlogged: _builtins.bool
     """Only shown in the catalog: UNLOGGED, and PostgreSQL's storage parameters, as `name=value`."""
     queue: _builtins.bool
-    """Language 6. CREATE QUEUE: also create the index for TAKE. `fields` has the columns."""
+    """CREATE QUEUE: also create the index for TAKE. `fields` has the columns."""
     @_builtins.property
     def option_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """WITH (…): the names, in lower case, and their values."""
@@ -3524,7 +3518,7 @@ class AlterNamespaceCommand(_message.Message):
     def option_values(self) -> Global___Values: ...
     @_builtins.property
     def added(self) -> _containers.RepeatedCompositeFieldContainer[Global___FieldDefinition]:
-        """Language 2. ADD COLUMN: declare more fields; then there are no options. With if_not_exists, skip those that exist."""
+        """ADD COLUMN: declare more fields; then there are no options. With if_not_exists, skip those that exist."""
 
     def __init__(
         self,
@@ -3568,11 +3562,11 @@ class CreateIndexCommand(_message.Message):
     unique: _builtins.bool
     """Refuse a second pair with the same values (23505). NULL and absent fields are not compared."""
     method: _builtins.str
-    """Language 3. The word after USING, such as gin. Empty for btree."""
+    """The word after USING, such as gin. Empty for btree."""
     nulls_equal: _builtins.bool
-    """Language 3. NULLS NOT DISTINCT."""
+    """NULLS NOT DISTINCT."""
     concurrently: _builtins.bool
-    """CONCURRENTLY: let others write meanwhile. An older server ignores this, and stops them."""
+    """CONCURRENTLY: let others write meanwhile."""
     @_builtins.property
     def columns(self) -> _containers.RepeatedCompositeFieldContainer[Global___IndexedColumn]: ...
     @_builtins.property
@@ -3630,7 +3624,7 @@ class IndexedColumn(_message.Message):
 
     @_builtins.property
     def expression(self) -> Global___Expression:
-        """Language 3. Instead of `path`."""
+        """Instead of `path`."""
 
     def __init__(
         self,
@@ -3696,9 +3690,7 @@ class FieldDefinition(_message.Message):
     """The name of a type, as in a cast. Its arguments follow: numeric(10, 2) has the arguments [10, 2]."""
     not_null: _builtins.bool
     text: _builtins.str
-    """Language 3:
-    The text of default_value or of `generated`.
-    """
+    """The text of default_value or of `generated`."""
     identity: _builtins.str
     """GENERATED … AS IDENTITY: ALWAYS or BY DEFAULT. AUTOINCREMENT: ON NULL."""
     like: _builtins.str
@@ -3709,7 +3701,7 @@ class FieldDefinition(_message.Message):
     def type_arguments(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def default_value(self) -> Global___Expression:
-        """Language 2. The value of the field if a write leaves it out. It must not refer to columns."""
+        """The value of the field if a write leaves it out. It must not refer to columns."""
 
     @_builtins.property
     def sequence(self) -> Global___SequenceOptions: ...
@@ -4051,9 +4043,7 @@ class CreateViewCommand(_message.Message):
     def select(self) -> Global___SelectCommand: ...
     @_builtins.property
     def tuning(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Language 4:
-        The options, as `name=value`. WITH CHECK OPTION is `check_option=cascaded`.
-        """
+        """The options, as `name=value`. WITH CHECK OPTION is `check_option=cascaded`."""
 
     def __init__(
         self,
@@ -4572,7 +4562,7 @@ class WatchCommand(_message.Message):
       with `whole`, it first sends the pairs as of this position, as with `initial`. The client can compare them with its own.
     """
     members: _builtins.bool
-    """Language 5. WATCH MEMBERS OF: the events are those of members, so a commit can have several for a key. They have the
+    """WATCH MEMBERS OF: the events are those of members, so a commit can have several for a key. They have the
     further columns `member`, `score` and `cursor`. In a position, `cursor` takes the place of the key. It cannot be
     combined with `whole` or `replica`.
     """
@@ -4642,7 +4632,7 @@ class AlterUserCommand(_message.Message):
     user: _builtins.str
     password: _builtins.str
     login: _builtins.bool
-    """Language 8: true for LOGIN, and false for NOLOGIN."""
+    """true for LOGIN, and false for NOLOGIN."""
     @_builtins.property
     def option_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The limits of the user, in lower case, and their values. NULL resets a limit to its default."""
@@ -4675,7 +4665,7 @@ Global___AlterUserCommand: _TypeAlias = AlterUserCommand  # noqa: Y015
 
 @_typing.final
 class AcceptChangesCommand(_message.Message):
-    """Language 8: ALTER USER u ACCEPT CHANGES. Fails with 55000 unless the user has max_unreviewed_rows."""
+    """ALTER USER u ACCEPT CHANGES. Fails with 55000 unless the user has max_unreviewed_rows."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -5170,7 +5160,7 @@ class RowsHeader(_message.Message):
     @_builtins.property
     def declared(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The SQL type that each column was declared with or cast to, in PostgreSQL's spelling (`date`, `numeric(8,2)`), or
-        an empty string. The list is empty if no column has such a type. Older servers don't send it.
+        an empty string. The list is empty if no column has such a type.
         """
 
     def __init__(
@@ -5415,16 +5405,14 @@ class Error(_message.Message):
     """The request was not executed, because an earlier request of the lane failed."""
     reason: _builtins.str
     """A stable name, such as "row_limit", that distinguishes errors with the same sqlstate. Use it instead of searching
-    the message. It is empty if the error has no specific reason, and absent if the server is older than 0.9.0.
+    the message. It is empty if the error has no specific reason.
     """
     subject: _builtins.str
     """The key, field or namespace that the error is about. May be empty."""
     suggestion: _builtins.str
     """The name or statement that the hint suggests instead. May be empty."""
     committed: _builtins.int
-    """For a run: the revision of the last commit that its earlier statements made, or 0. Servers without language_9
-    don't set this field.
-    """
+    """For a run: the revision of the last commit that its earlier statements made, or 0."""
     def __init__(
         self,
         *,

@@ -34,6 +34,11 @@ class KvqlStub(object):
         Args:
             channel: A grpc.Channel.
         """
+        self.Hello = channel.unary_unary(
+                '/kvql.v1.Kvql/Hello',
+                request_serializer=kvql_dot_v1_dot_kvql__pb2.HelloRequest.SerializeToString,
+                response_deserializer=kvql_dot_v1_dot_kvql__pb2.HelloReply.FromString,
+                _registered_method=True)
         self.Login = channel.unary_unary(
                 '/kvql.v1.Kvql/Login',
                 request_serializer=kvql_dot_v1_dot_kvql__pb2.LoginRequest.SerializeToString,
@@ -74,6 +79,14 @@ class KvqlStub(object):
 class KvqlServicer(object):
     """Missing associated documentation comment in .proto file."""
 
+    def Hello(self, request, context):
+        """Return the server's protocol version. This call needs no token. Make it on every new connection, and refuse a server
+        whose version is lower than the one that you were written for: it would ignore the fields that it doesn't know.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Login(self, request, context):
         """Log in with a user name and password. An unknown user and a wrong password produce the same error (28P01).
         """
@@ -109,7 +122,7 @@ class KvqlServicer(object):
         with 54001; use Select or Session instead. A transaction must begin and end within one TextCommand, or the call
         fails with 0A000 before anything is executed. If any statement fails, so does the call, and Error.statement gives
         the number of earlier statements that remain in effect. Their results are not returned; use Session if you need
-        them. (Older servers returned status OK, and put a later statement's error in the last Response.)
+        them.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -137,6 +150,11 @@ class KvqlServicer(object):
 
 def add_KvqlServicer_to_server(servicer, server):
     rpc_method_handlers = {
+            'Hello': grpc.unary_unary_rpc_method_handler(
+                    servicer.Hello,
+                    request_deserializer=kvql_dot_v1_dot_kvql__pb2.HelloRequest.FromString,
+                    response_serializer=kvql_dot_v1_dot_kvql__pb2.HelloReply.SerializeToString,
+            ),
             'Login': grpc.unary_unary_rpc_method_handler(
                     servicer.Login,
                     request_deserializer=kvql_dot_v1_dot_kvql__pb2.LoginRequest.FromString,
@@ -182,6 +200,33 @@ def add_KvqlServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class Kvql(object):
     """Missing associated documentation comment in .proto file."""
+
+    @staticmethod
+    def Hello(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvql.v1.Kvql/Hello',
+            kvql_dot_v1_dot_kvql__pb2.HelloRequest.SerializeToString,
+            kvql_dot_v1_dot_kvql__pb2.HelloReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
 
     @staticmethod
     def Login(request,

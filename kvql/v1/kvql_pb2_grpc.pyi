@@ -45,6 +45,10 @@ class KvqlStub:
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> KvqlAsyncStub: ...
+    Hello: _grpc.UnaryUnaryMultiCallable[_kvql_pb2.HelloRequest, _kvql_pb2.HelloReply]
+    """Return the server's protocol version. This call needs no token. Make it on every new connection, and refuse a server
+    whose version is lower than the one that you were written for: it would ignore the fields that it doesn't know.
+    """
     Login: _grpc.UnaryUnaryMultiCallable[_kvql_pb2.LoginRequest, _kvql_pb2.Tokens]
     """Log in with a user name and password. An unknown user and a wrong password produce the same error (28P01)."""
     Refresh: _grpc.UnaryUnaryMultiCallable[_kvql_pb2.RefreshRequest, _kvql_pb2.Tokens]
@@ -62,7 +66,7 @@ class KvqlStub:
     with 54001; use Select or Session instead. A transaction must begin and end within one TextCommand, or the call
     fails with 0A000 before anything is executed. If any statement fails, so does the call, and Error.statement gives
     the number of earlier statements that remain in effect. Their results are not returned; use Session if you need
-    them. (Older servers returned status OK, and put a later statement's error in the last Response.)
+    them.
     """
     Select: _grpc.UnaryStreamMultiCallable[_kvql_pb2.Request, _kvql_pb2.Response]
     """Execute a single read-only statement, given as a command or as text, and stream its rows in chunks. A slow reader
@@ -79,6 +83,10 @@ class KvqlStub:
 @_typing.type_check_only
 class KvqlAsyncStub(KvqlStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
+    Hello: _aio.UnaryUnaryMultiCallable[_kvql_pb2.HelloRequest, _kvql_pb2.HelloReply]  # type: ignore[assignment]
+    """Return the server's protocol version. This call needs no token. Make it on every new connection, and refuse a server
+    whose version is lower than the one that you were written for: it would ignore the fields that it doesn't know.
+    """
     Login: _aio.UnaryUnaryMultiCallable[_kvql_pb2.LoginRequest, _kvql_pb2.Tokens]  # type: ignore[assignment]
     """Log in with a user name and password. An unknown user and a wrong password produce the same error (28P01)."""
     Refresh: _aio.UnaryUnaryMultiCallable[_kvql_pb2.RefreshRequest, _kvql_pb2.Tokens]  # type: ignore[assignment]
@@ -96,7 +104,7 @@ class KvqlAsyncStub(KvqlStub):
     with 54001; use Select or Session instead. A transaction must begin and end within one TextCommand, or the call
     fails with 0A000 before anything is executed. If any statement fails, so does the call, and Error.statement gives
     the number of earlier statements that remain in effect. Their results are not returned; use Session if you need
-    them. (Older servers returned status OK, and put a later statement's error in the last Response.)
+    them.
     """
     Select: _aio.UnaryStreamMultiCallable[_kvql_pb2.Request, _kvql_pb2.Response]  # type: ignore[assignment]
     """Execute a single read-only statement, given as a command or as text, and stream its rows in chunks. A slow reader
@@ -111,6 +119,16 @@ class KvqlAsyncStub(KvqlStub):
     """
 
 class KvqlServicer(metaclass=_abc_1.ABCMeta):
+    @_abc_1.abstractmethod
+    def Hello(
+        self,
+        request: _kvql_pb2.HelloRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_kvql_pb2.HelloReply, _abc.Awaitable[_kvql_pb2.HelloReply]]:
+        """Return the server's protocol version. This call needs no token. Make it on every new connection, and refuse a server
+        whose version is lower than the one that you were written for: it would ignore the fields that it doesn't know.
+        """
+
     @_abc_1.abstractmethod
     def Login(
         self,
@@ -157,7 +175,7 @@ class KvqlServicer(metaclass=_abc_1.ABCMeta):
         with 54001; use Select or Session instead. A transaction must begin and end within one TextCommand, or the call
         fails with 0A000 before anything is executed. If any statement fails, so does the call, and Error.statement gives
         the number of earlier statements that remain in effect. Their results are not returned; use Session if you need
-        them. (Older servers returned status OK, and put a later statement's error in the last Response.)
+        them.
         """
 
     @_abc_1.abstractmethod

@@ -29,6 +29,7 @@ _BLOCK: Final = re.compile(r"^```exchange\n(.*?)^```", re.MULTILINE | re.DOTALL)
 _STEP: Final = re.compile(r"^(\w*) ?([→←]) (.*?)(?=^\w* ?[→←]|\Z)", re.MULTILINE | re.DOTALL)
 _REQUESTS: Final[dict[str, Any]] = {
     "Login": pb.LoginRequest,
+    "Hello": pb.HelloRequest,
     "Refresh": pb.RefreshRequest,
     "Execute": pb.Request,
     "Select": pb.Request,

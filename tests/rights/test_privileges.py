@@ -32,8 +32,8 @@ from tests.server.here import Here, serving
 
 REQUESTS = {name: compile_statement(parse(example)[0]) for name, example in EXAMPLES.items()}
 CALLS = {
-    "Login": "28P01", "Refresh": "28000", "Logout": "28000", "Session": "28000", "Execute": "28000", "Select": "28000",
-    "Watch": "28000",
+    "Hello": "", "Login": "28P01", "Refresh": "28000", "Logout": "28000", "Session": "28000", "Execute": "28000",
+    "Select": "28000", "Watch": "28000",
 }  # fmt: skip
 """The error of each method of the service for an empty request without a token."""
 Answers = dict[tuple[str, str, str], tuple[str, str]]

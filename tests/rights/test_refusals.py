@@ -64,7 +64,7 @@ def bob(admin):
         (f"{SCHEMA}; ALTER SCHEMA s OWNER TO ann", "ALTER SCHEMA s OWNER TO bob", DENIED),
         (f"{SCHEMA}; GRANT WRITE ON NAMESPACE s.t TO ann", "GRANT SELECT ON ALL TABLES IN SCHEMA s TO bob", DENIED),
         (f"{CACHE}; GRANT READ ON NAMESPACE c TO ann", HELPER, DENIED),
-        (f"{CACHE}; GRANT WRITE ON NAMESPACE c WHERE KEY LIKE 'a%' TO ann", HELPER, errors.RESERVED_NAME),
+        (f"{CACHE}; GRANT WRITE ON NAMESPACE c WHERE KEY LIKE 'a%' TO ann", HELPER, DENIED),
         (f"{CACHE}; {HELPER}; GRANT WRITE ON NAMESPACE c WHERE KEY LIKE 'a%' TO ann", "TABLE c_claims", HIDDEN),
         (f"{CACHE}; {HELPER.replace('0s', '1h')}; GRANT READ ON NAMESPACE c TO ann", "TABLE c_claims", HIDDEN),
         (f"{CACHE}; {HELPER.replace('text', 'word')}; GRANT READ ON NAMESPACE c TO ann", "TABLE c_claims", HIDDEN),

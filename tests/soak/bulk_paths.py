@@ -25,7 +25,6 @@ _SETTINGS = {
         f"{_LAYERS}.writer.COLUMN_PAIRS": 8,
     },
     "ordinary": {
-        "kvql.client.base.BaseClient.takes_columns": lambda _: False,
         "kvql_server.frontends.postgres.copy_columns.Speller.of": lambda *_: None,
         "kvql_server.statements.write.updates.assignments._MANY": 10**9,
         "kvql_server.statements.write.inserts.insert_rows._MANY": 10**9,

@@ -7,7 +7,6 @@ else is *minor*: names, comments, the options of sequences, clauses that are onl
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -32,17 +31,12 @@ class Differences(NamedTuple):
     """The parts that only the other table has."""
 
 
-def compare(wanted: Definition, found: Definition, *, is_new: bool) -> Differences:
+def compare(wanted: Definition, found: Definition) -> Differences:
     """Return the differences of ``found`` from ``wanted``, without the namespace options.
 
-    Both must have the same name. ``is_new`` says that ``found`` was just created from ``wanted``.
+    Both must have the same name.
     """
     serious = _serious(wanted, found)
-    if not (wanted.description.knows_dialects and found.description.knows_dialects):
-        if is_new:  # releases before 0.5 print the same expression differently, so only count the parts
-            lacking = _kinds(wanted) - _kinds(found)
-            serious = [title for title in serious if title == "columns" or title.partition(" ")[0] in lacking]
-        return Differences(serious, [], [] if is_new else _additional(wanted, found))
     minor = [title for title in _minor(wanted, found) if title not in serious]
     return Differences(serious, minor, [title for title in _additional(wanted, found) if title not in serious])
 
@@ -57,15 +51,6 @@ def has_same_query(wanted: Definition, found: Definition) -> bool:
         return False
     is_same_kind = wanted.view.node.materialized == found.view.node.materialized
     return is_same_kind and _is_alike(wanted.view, found.view, lambda view: view.select)
-
-
-def _kinds(definition: Definition) -> Counter[str]:
-    return Counter(
-        field=len(definition.columns),
-        type=len(definition.enums),
-        constraint=len(definition.constraints),
-        index=len(definition.indexes),
-    )
 
 
 def _serious(wanted: Definition, found: Definition) -> list[str]:

@@ -13,11 +13,11 @@ from typing import Final
 from kvql import ast, errors
 from kvql.files import schemas
 from kvql.files.definitions import comparison
-from kvql.files.definitions.model import INDEX, SEQUENCE, TABLE, Commented, Definition, next_value, sequence_in
+from kvql.files.definitions.model import SEQUENCE, TABLE, Commented, Definition, next_value, sequence_in
 from kvql.files.definitions.steps import Step
 from kvql.files.host import Session
 from kvql.language.dialects import KVQL, POSTGRES, Dialect
-from kvql.language.full_names import full_name, schema_of
+from kvql.language.full_names import schema_of
 from kvql.language.generated_names import sequence_name
 from kvql.language.names import VALUE
 from kvql.node import changed
@@ -249,8 +249,6 @@ def comment_steps(wanted: Definition, found: Definition) -> dict[str, Step]:
             comment = ast.CommentOn(noun, table, text)
         elif own.kind == SEQUENCE:
             comment = ast.CommentOn(SEQUENCE, ast.Name(own.name), text)
-        elif own.kind == INDEX and found.is_older:  # such a server would look for an index with the table's name
-            comment = ast.CommentOn(INDEX, ast.Name(full_name(schema_of(found.name), own.name)), text)
         else:
             comment = ast.CommentOn(own.kind, table, text, ast.Name(own.name))
         steps[str(subject)] = Step(comment)

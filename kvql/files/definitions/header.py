@@ -38,7 +38,6 @@ def write(shown: Shown) -> tuple[str, list[str]]:
         parts[:1] = [Part("table", KVQL.name, f"CREATE TABLE {in_quotes(definition.name)}")] if parts else []
     if definition.columns or definition.indexes or definition.comments or "declared" in members:
         members["parts"] = [[part.rules, part.statement] for part in parts]
-        members["script"] = older.supplements(shown.script)
     members = {name: member for name, member in members.items() if member}
     return f"{_START}{json.dumps(members)}\n" if members else "", left_out
 
@@ -78,7 +77,7 @@ def read(start: str) -> Definition | None:
         else:
             name = _strings([members.get("table", {}).get("table", "")])[0]
             script = _strings(members.get("script", []))
-            definition = older.definition(name, description, script, skips_unreadable=False)
+            definition = older.definition(name, description, script)
         _keep_to_its_table(definition)
     except (ValueError, TypeError, AttributeError, LookupError, RecursionError, errors.Error):
         hint = "to import only the pairs, delete this line"

@@ -67,8 +67,6 @@ class Definition:
     """The parts that the namespace has, and that are not carried, such as ``option public``."""
     source_names: dict[str, str] = field(default_factory=dict)
     """For a renamed definition, the name that each constraint has in the source."""
-    is_older: bool = False
-    """Whether it comes from a server or an export of release 0.7 or earlier."""
 
     def constraint_title(self, name: str) -> str:
         """Return a constraint as messages name it, which is by its name in the source."""

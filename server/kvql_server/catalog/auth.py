@@ -276,12 +276,11 @@ class Access:
 
     async def give_to_cache(self, transaction: Transaction, principal: Principal, name: str) -> None:
         """If a new namespace is a helper of a cache, give it the cache's owner and grants. Raises error 42501 unless
-        the user may write all keys of the cache, or 42939 if the user may write only some of them."""
+        the user may write all keys of the cache."""
         record = await self.catalog.namespace(transaction, name)
         if record is None or (cache := await cache_helpers.cache_of(self.catalog, transaction, name, record)) is None:
             return
         rights = rights_on(await self.subject(transaction, principal), cache)
-        _refuse_helper_to_prefix_writer(name, rights)
         if rights.reach is not None:
             raise refused(name, "the name is taken; ask its owner for a GRANT, or choose another name", "table")
         transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(cache_helpers.following(record, cache)), None)
@@ -583,8 +582,6 @@ class Access:
                 return record, False
             if rights.right:
                 raise lacking(name, record, principal.name, right)
-            if is_table and (cache := await cache_helpers.cache_of(self.catalog, transaction, name, record)):
-                _refuse_helper_to_prefix_writer(name, rights_on(subject, cache))
         if not is_table and (must_exist or "." in name):
             raise await self.no_such(transaction, principal, name)
         try:
@@ -624,16 +621,6 @@ class Access:
         if is_taken:
             hint = "the name is taken; ask its owner for a GRANT, or choose another name"
             raise refused(name, hint, "table" if is_table else "namespace")
-
-
-def _refuse_helper_to_prefix_writer(name: str, on_cache: Rights) -> None:
-    """Raise 42939 if the user may write only some keys of the cache.
-
-    After this error, and no other, ``memoize`` in 0.8.0 puts the digest of a function's code into its keys.
-    """
-    if on_cache.reach is not None and on_cache.right > READ:
-        hint = "choose another name, or ask for WRITE on the whole cache"
-        raise errors.error(errors.RESERVED_NAME, f"the name {name} is reserved for a cache", hint=hint)
 
 
 def _rights_changed(name: str) -> Error:

@@ -7,7 +7,7 @@ from contextlib import closing
 from kvql.errors import Error
 from kvql.language.full_names import is_temporary
 from kvql.protocol.commands import properties_of
-from kvql.result import Notice, Result
+from kvql.result import Result
 from kvql_server.catalog import schemas
 from kvql_server.catalog.records import NAMESPACE
 from kvql_server.executor.limits.growth import Growth
@@ -18,14 +18,13 @@ from kvql_server.statements.admin.schemas import temporary
 from kvql_server.transaction import Transaction
 
 
-async def resolve_alone(call: Call) -> list[Notice]:
-    """Resolve the names of a statement outside BEGIN … COMMIT, and return the notices about them."""
+async def resolve_alone(call: Call) -> None:
+    """Resolve the names of a statement outside BEGIN … COMMIT."""
     with closing(Transaction(call.engine, call.principal.name, tracked=False, read_only=True)) as transaction:
         call.work.saw(transaction.revision)
-        notices = await resolving.resolve(transaction, call)
+        await resolving.resolve(transaction, call)
     if call.request.HasField("write") and is_temporary(call.namespace()):  # it may commit without a transaction
         temporary.check_size(call, call.request.write.ByteSize())
-    return notices
 
 
 async def define(statement: Statement, transaction: Transaction, call: Call) -> Result:

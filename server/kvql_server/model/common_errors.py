@@ -1,7 +1,7 @@
 """Constructors for the errors that many statements share.
 
-Libraries such as oslo.db choose an exception class by searching for PostgreSQL's wording, while released KVQL clients
-search for KVQL's (see ``kvql.protocol.phrases``). These errors therefore carry both messages:
+Libraries such as oslo.db choose an exception class by searching for PostgreSQL's wording, while KVQL's own messages
+use its terms, such as namespace. These errors therefore carry both messages:
 
     table nope does not exist           Error.message
     relation "nope" does not exist      the fact ``postgres_message``, which the PostgreSQL port sends instead
@@ -19,7 +19,6 @@ from kvql.errors import Error
 from kvql.language.dialects import KVQL, Dialect
 from kvql.language.full_names import own_name
 from kvql.language.names import exact, short
-from kvql.protocol.phrases import ALREADY_EXISTS
 from kvql.result import Notice, skip_notice
 from kvql.v1 import kvql_pb2 as pb
 
@@ -45,7 +44,7 @@ def as_missing(error: Error, kind: str, name: str) -> Error:
 
 def as_duplicate(error: Error, kind: str, name: str) -> Error:
     """Make the PostgreSQL port report that an object already exists."""
-    return error.about(postgres_message=f'{kind} "{name}" {ALREADY_EXISTS}')
+    return error.about(postgres_message=f'{kind} "{name}" already exists')
 
 
 def missing_namespace(noun: str, name: str, hint: str | None = None) -> Error:
@@ -54,7 +53,7 @@ def missing_namespace(noun: str, name: str, hint: str | None = None) -> Error:
 
 
 def duplicate_namespace(noun: str, name: str, hint: str) -> Error:
-    message = f"{noun} {name} {ALREADY_EXISTS}"
+    message = f"{noun} {name} already exists"
     error = errors.error(errors.DUPLICATE_NAMESPACE, message, hint=hint, part=pb.PART_NAMESPACE)
     return as_duplicate(error, "relation", own_name(name))
 
@@ -87,7 +86,7 @@ def as_missing_target(error: Error, table: str, column: str) -> Error:
 
 
 def duplicate_column(table: str, column: str, hint: str | None = None) -> Error:
-    return errors.error(errors.DUPLICATE_COLUMN, f"{column_of(table, column)} {ALREADY_EXISTS}", hint=hint)
+    return errors.error(errors.DUPLICATE_COLUMN, f"{column_of(table, column)} already exists", hint=hint)
 
 
 def repeated_column(name: str, hint: str | None = None, *, item: int = 0, part: int = 0) -> Error:

@@ -194,8 +194,7 @@ class Key:
             return None
         if state[0] > self._sequence:
             raise errors.error(errors.INVALID, "this repeat_key was already used with a higher repeat_sequence")
-        # earlier versions stored no hash with a repeat key
-        if state[1] != self._hash and (self.own or state[1]):
+        if state[1] != self._hash and (self.own or state[1]):  # the outcome of a COMMIT is stored without a hash
             raise errors.error(
                 errors.INVALID,
                 "this key was already used for another request",
@@ -475,8 +474,6 @@ def _hash(call: Call) -> bytes:
     if is_copy:
         asked = pb.Request()
         asked.CopyFrom(request)
-    if kind != "write":
-        asked.ClearField("in_public")  # clients before 0.7.0 do not send it
     if kind in ("create_user", "alter_user"):
         getattr(asked, kind).ClearField("password")
     # a write of many pairs is not copied, because that takes milliseconds

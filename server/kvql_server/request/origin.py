@@ -87,11 +87,6 @@ class Origin:
         self.comment = ""
         """The comment of those commits whose statements have none."""
 
-    @property
-    def is_remote_client(self) -> bool:
-        """Whether the requests come over the network in KVQL's own protocol."""
-        return self._source is _OF_REQUEST and not self._is_local
-
     def follow(self, request: pb.Request) -> None:
         """Take the claims that hold for a request. Call this before it runs."""
         self.claim(self._source(request))

@@ -10,21 +10,10 @@ from copy import copy
 from typing import Any, Final
 
 from kvql import ast, errors
-from kvql.language.full_names import (
-    PUBLIC,
-    TEMPORARY,
-    InPublic,
-    full_name,
-    is_temporary,
-    own_name,
-    parts_in,
-    schema_of,
-    spelt,
-)
-from kvql.language.names import sql_name
+from kvql.compiler.public_names import hidden_by_temporary, with_public
+from kvql.language.full_names import TEMPORARY, full_name, is_temporary, own_name, parts_in, schema_of, spelt
 from kvql.node import Node, changed
 from kvql.protocol.codec import decode_values, encode_values
-from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.enum_types import enum_in
 from kvql.values.sql_types import ENUM_KEY, SQL_TYPES, named
@@ -60,17 +49,6 @@ _NAMING: Final[dict[type, tuple[str, ...]]] = {
 _OF_SEQUENCES: Final = frozenset({"nextval", "currval", "setval"})
 
 
-def with_public(node: Any) -> Any:
-    """Return a statement whose names begin with ``public.`` where its text had this. The parser only marks them."""
-    if isinstance(node, InPublic):
-        return f"{PUBLIC}.{node}"
-    if type(node) is tuple:
-        return tuple(map(with_public, node))
-    if not isinstance(node, Node) or isinstance(node, ast.Literal | ast.Column):
-        return node
-    return changed(node, **{name: with_public(getattr(node, name)) for name in node._fields})
-
-
 def changes_constants(request: pb.Request) -> bool:
     """Return whether a request may have names among its constants, as in ``nextval('ids')``."""
     return any(_uses_sequences(one) for one in messages_in(request) if type(one) is pb.Expression)
@@ -80,19 +58,12 @@ def _uses_sequences(expression: pb.Expression) -> bool:
     return not _OF_SEQUENCES.isdisjoint(map(str.lower, expression.names))
 
 
-async def resolve(transaction: Transaction, call: Call) -> list[Notice]:
-    """Give a call a resolved copy of its request. Return notices about names that may not mean what they seem to."""
+async def resolve(transaction: Transaction, call: Call) -> None:
+    """Give a call a resolved copy of its request."""
     request = copy(call.request)
     resolver = await Resolver.of(transaction, call)
     await resolver.request(request)
     call.request = call.statement = request
-    return [_hidden(name) for name in sorted(resolver.temporary_names.intersection(request.in_public))]
-
-
-def _hidden(name: str) -> Notice:
-    message = f"{PUBLIC}.{name} refers to the temporary table {name} here, not to a permanent table"
-    hint = f"give the temporary table a different name, or refer to it explicitly as {TEMPORARY}.{sql_name(name)}"
-    return Notice(message, hint, errors.DOUBT)
 
 
 class Resolver:
@@ -103,8 +74,8 @@ class Resolver:
         self._call = call
         self._subject = subject
         self._path = call.lane.path
-        self.temporary_names: set[str] = set()
-        """The names without a schema that have meant temporary objects."""
+        self._in_public: dict[str, bool] = {}
+        """The names in ``Request.in_public``, and whether each may still be taken for the table in ``public``."""
 
     @classmethod
     async def of(cls, transaction: Transaction, call: Call) -> Resolver:
@@ -134,10 +105,17 @@ class Resolver:
             return full_name(self._path.temporary or home if home == TEMPORARY else home, own_name(name))
         if not name or kind == "SCHEMA" or _is_in_catalog(name):
             return name
+        found = await self._search(name, kind)
+        if found == name or name not in self._in_public:
+            return found
+        if not self._in_public[name]:
+            raise hidden_by_temporary(name)
+        self._in_public[name] = False  # if the name occurs again, it is unknown which occurrence was qualified
+        return name
+
+    async def _search(self, name: str, kind: str) -> str:
         for home in self._path.searched:
             if await self._exists(full_name(home, name), kind):
-                if home == self._path.temporary:
-                    self.temporary_names.add(name)
                 return full_name(home, name)
         return full_name(next(iter(self._path.current), TEMPORARY), name)
 
@@ -196,6 +174,8 @@ class Resolver:
     async def request(self, request: pb.Request) -> None:
         """Resolve a request in place. This must happen only once, because full names do not show ``public``."""
         request.resolves = False
+        # USE keeps only the plain name, which the temporary table would hide again in the next statement
+        self._in_public = dict.fromkeys(request.in_public, not request.HasField("use"))
         if self._path.temporary and request.namespace:
             own = full_name(self._path.temporary, request.namespace)
             request.namespace = own if await self._exists(own, "TABLE") else request.namespace

@@ -9,7 +9,6 @@ from typing import Any, Final, TypeVar
 
 from kvql import errors
 from kvql.errors import Error, Reason
-from kvql.protocol import phrases
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, from_micros
@@ -259,12 +258,12 @@ async def expire(transaction: Transaction, call: Call) -> Result:
 
 
 def missing(key: str, item: int, hint: str = READ_HINT) -> Error:
-    error = errors.error(errors.NO_SUCH_KEY, phrases.KEY_NOT_FOUND + key, hint=hint, item=item, part=pb.PART_KEY)
+    error = errors.error(errors.NO_SUCH_KEY, f"key does not exist: {key}", hint=hint, item=item, part=pb.PART_KEY)
     return error.about(reason=Reason.KEY_NOT_FOUND, subject=key)
 
 
 def exists(
     key: str, item: int, hint: str = "use UPDATE to replace the value, or UPSERT to insert or replace it"
 ) -> Error:
-    error = errors.error(errors.KEY_EXISTS, phrases.KEY_EXISTS + key, hint=hint, item=item, part=pb.PART_KEY)
+    error = errors.error(errors.KEY_EXISTS, f"key already exists: {key}", hint=hint, item=item, part=pb.PART_KEY)
     return error.about(reason=Reason.KEY_EXISTS, subject=key)

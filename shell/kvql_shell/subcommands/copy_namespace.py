@@ -163,8 +163,7 @@ class NamespaceCopy:
         name = self._target.namespace
         wanted = self._definition
         found = copy_definition.of(self._target)
-        copy_definition.warn_of_rules(wanted, output)
-        differences = comparison.compare(wanted, found, is_new=self._is_new)
+        differences = comparison.compare(wanted, found)
         serious = differences.serious
         if not self._options.all:  # the other tables are not a part of this copy
             parents = {wanted.constraint_title(key): one.node.parent for key, one in wanted.constraints.items()}

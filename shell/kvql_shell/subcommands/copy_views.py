@@ -59,7 +59,7 @@ def _copy(target: Client, name: str, views: dict[str, Definition], output: Outpu
         creation.view_step(wanted, replaces=False).run(target)
     elif _is_same(wanted, found := reading.read(target, name)):
         if not wanted.description.materialized:
-            copy_definition.report_minor(comparison.compare(wanted, found, is_new=False), f"view {name}", output)
+            copy_definition.report_minor(comparison.compare(wanted, found), f"view {name}", output)
             return ""
     elif replaces:
         _replace(target, name, views)
@@ -74,8 +74,7 @@ def _copy(target: Client, name: str, views: dict[str, Definition], output: Outpu
     else:
         copy_definition.add(target, creation.default_steps(wanted), output, [], wanted.left_out)
     copy_definition.finish(target, wanted, output)
-    copy_definition.warn_of_rules(wanted, output)
-    differences = comparison.compare(wanted, reading.read(target, name), is_new=True)
+    differences = comparison.compare(wanted, reading.read(target, name))
     copy_definition.report_minor(differences, f"view {name}", output)
     parts = " and ".join(differences.serious)
     return parts and f"differs between the source and the target in its {parts}"
@@ -84,7 +83,7 @@ def _copy(target: Client, name: str, views: dict[str, Definition], output: Outpu
 def _is_same(wanted: Definition, found: Definition) -> bool:
     if wanted.description.materialized or found.description.materialized:  # the indexes are added later
         return comparison.has_same_query(wanted, found) and list(wanted.columns) == list(found.columns)
-    return wanted.view is not None and not comparison.compare(wanted, found, is_new=False).serious
+    return wanted.view is not None and not comparison.compare(wanted, found).serious
 
 
 def _replace(target: Client, name: str, views: dict[str, Definition]) -> None:

@@ -18,6 +18,7 @@ from kvql_server.frontends.local.session import LocalSession
 
 from kvql.errors import Error
 from kvql.protocol.codec import CODE_OF_TYPE, encode_error, encode_notices, encode_rows
+from kvql.protocol.version import PROTOCOL
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.v1.kvql_pb2_grpc import KvqlServicer, add_KvqlServicer_to_server
@@ -37,8 +38,8 @@ class Service(KvqlServicer):
         self.cut_after_rows: Callable[[pb.Request], bool] = lambda request: False
         self.garbled: Callable[[pb.Request], bool] = lambda request: False
         """Chooses requests whose rows have a type that no client knows."""
-        self.keeps_outcomes = False
-        """Whether the service says that it stores outcomes. It always does."""
+        self.protocol: int | None = PROTOCOL
+        """The answer to Hello, or None for a server that lacks this call."""
         self.features: list[str] = []
         self.shuts_down = False
         """Whether the service refuses all requests, like a server that waits for the end of the running ones."""
@@ -54,6 +55,11 @@ class Service(KvqlServicer):
         self.refuse_refresh = False
         self.lost_logins = 0
         """The number of the next logins that get no answer."""
+
+    async def Hello(self, request: pb.HelloRequest, context: Any) -> pb.HelloReply:
+        if self.protocol is None:
+            await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
+        return pb.HelloReply(protocol=self.protocol)
 
     async def Login(self, request: pb.LoginRequest, context: Any) -> pb.Tokens:
         self.logins += 1
@@ -75,11 +81,7 @@ class Service(KvqlServicer):
 
     def _tokens(self) -> pb.Tokens:
         return pb.Tokens(
-            access_token=self.token,
-            refresh_token="r",
-            expires_in_s=self.token_lifetime_s,
-            keeps_outcomes=self.keeps_outcomes,
-            features=self.features,
+            access_token=self.token, refresh_token="r", expires_in_s=self.token_lifetime_s, features=self.features
         )
 
     async def _check(self, context: Any) -> None:

@@ -106,7 +106,8 @@ def test_assertions() -> None:
     one = ast.Select((ast.Item(P("a")),))
     two = ast.Select((ast.Item(ast.Column(("value",))),), where=ast.Compare("=", ast.Column(("key",)), P("b")))
     condition = ast.Compare("<", ast.Subquery(one), ast.Chain(ast.Subquery(two), (("+", P("c")),)))
-    command = compile_statement(ast.Assert(condition, P("why")), {"a": 1, "b": "k", "c": 2, "why": "so"}).assertion
+    request = compile_statement(ast.Assert(condition, P("why")), {"a": 1, "b": "k", "c": 2, "why": "so"})
+    command = request.assertion
     assert command.message == "so"
     assert [(s.op, s.argument) for s in command.condition.steps] == [
         (pb.OP_SUBQUERY, 0),
@@ -115,11 +116,11 @@ def test_assertions() -> None:
         (pb.OP_ADD, 0),
         (pb.OP_LT, 0),
     ]
-    assert [s.from_session for s in command.subqueries] == [False, True]
-    assert decode_values(command.subqueries[0].projections[0].expression.constants) == [1]
+    assert [s.from_session for s in request.queries] == [False, True]
+    assert decode_values(request.queries[0].projections[0].expression.constants) == [1]
     nested = ast.Select((ast.Item(ast.Subquery(one)),))
     request = compile_statement(ast.Assert(ast.Subquery(nested)), {"a": 1})
-    assert (request.language, len(request.queries), len(request.assertion.subqueries)) == (2, 2, 0)
+    assert len(request.queries) == 2
 
 
 def test_positions_in_assertions_count_the_condition_first() -> None:
@@ -356,11 +357,3 @@ def test_every_statement_of_the_language_is_compiled_or_refused_by_name() -> Non
     assert compiled | {type(s) for s in LATER} | set(typing.get_args(ast.PostgresSession)) == set(
         typing.get_args(ast.Statement)
     )
-
-
-@pytest.mark.parametrize(
-    "text", ["SELECT #", "UPDATE k (#)", "CREATE INDEX ON t (#)", "CREATE VIEW v AS SELECT #", "WATCH t WHERE # = 1"]
-)
-def test_try_cast_needs_a_server_that_knows_it(text):
-    [statement] = parse(text.replace("#", "TRY_CAST(a AS int)"))
-    assert compile_statement(statement).language == 8

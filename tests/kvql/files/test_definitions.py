@@ -6,8 +6,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import kvql
-from kvql.files.definitions import creation, header, reading
-from kvql.files.description import Description
 
 ORDERS = """
 CREATE TABLE orders (id bigint PRIMARY KEY, n int GENERATED ALWAYS AS IDENTITY (SEQUENCE NAME line_no), boss bigint);
@@ -134,26 +132,6 @@ def test_invalid_index_names_in_a_released_export_are_replaced(load):
     indexes = {"t_a\nb_idx": '("a\nb")', "t_a_b_idx": "(a_b)", "t_a\tb_idx": '("a\tb")'}
     assert load(f"-- kvql namespace: {json.dumps({'indexes': indexes})}\nUPSERT a 1;", name="a.kvql").pairs == {"a": 1}
     assert [text.split()[2] for text in shown(load.con, "main")[1:]] == ["t_a_b_idx1", "t_a_b_idx", "t_a_b_idx2"]
-
-
-def from_older_server(*script):
-    description = Description(fields={"n": "int"}, indexes={"by_n": "(n)"}, other_options=("public",))
-    return reading.Shown("s.t", description, [], list(script))
-
-
-def test_an_export_from_an_older_server_has_no_public_option():
-    line, left_out = header.write(
-        from_older_server("CREATE TABLE s.t (n int) WITH (public = TRUE);", "COMMENT ON INDEX s.by_n IS 'kept';")
-    )
-    assert left_out == ["option public"]
-    assert "public" not in line
-    assert "kept" in line
-
-
-def test_an_older_server_gets_the_comment_on_an_index_in_a_form_that_it_knows():
-    wanted = from_older_server("COMMENT ON INDEX s.by_n IS 'kept';").definition()
-    [step] = creation.comment_steps(wanted, from_older_server().definition()).values()
-    assert kvql.unparse(step.statement) == "COMMENT ON INDEX s.by_n IS 'kept'"
 
 
 def test_released_clients_find_the_definition_in_an_export(load):

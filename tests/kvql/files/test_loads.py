@@ -383,11 +383,11 @@ def test_a_server_stores_the_same_rows_with_loads(remote, monkeypatch, schema, c
     found = []
     counts = []
     with remote(autocommit=True) as con:
-        for _ in ("a new server", "a server without loads and member columns"):
+        for _ in ("a store with loads", "a store without loads"):
             con.executescript(f"DROP TABLE IF EXISTS t; {schema}")
             counts.append(commits_of_import(con, clauses))
             found.append(con.execute(EVERYTHING).fetchall())
-            monkeypatch.setattr(Login, "has_feature", lambda *_: False)
+            monkeypatch.setattr(Login, "accepts_loads", False)
     assert found[0] == found[1]
     assert counts[0] <= 4 < counts[1] == ROWS // 10
 

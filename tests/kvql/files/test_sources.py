@@ -227,7 +227,6 @@ def test_a_sort_with_a_limit_keeps_no_pieces(is_pairs: bool, monkeypatch: pytest
         rows.lend()
         (query,) = parse(f"SELECT a, b FROM {'t' if is_pairs else repr('f')} ORDER BY a DESC LIMIT 2")
         request = compile_statement(replaced(query, ast.File, lambda file: changed(file, rows=rows)), None)
-        request.language = 3
         request.inputs.extend([rows.message] if is_pairs else [])
         prepared: Any = Prepared(lambda: request)
         assert list(client.run(prepared).rows) == [("a023999", "b023999"), ("a023998", "b023998")]
@@ -275,7 +274,7 @@ def test_on_a_server(tmp_path: Path, server: Server, monkeypatch: pytest.MonkeyP
 )  # fmt: skip
 def test_a_malformed_input(fields: dict[str, Any]) -> None:
     request = compile_statement(kvql.parse("SELECT n FROM (VALUES (1))")[0])
-    request.select.sources[0].kind, request.language = pb.Source.INPUT, 3
+    request.select.sources[0].kind = pb.Source.INPUT
     request.inputs.append(pb.Input(columns=["n"], size=1, **fields))
     with connect(":memory:") as client, pytest.raises(kvql.Error, match="22023"):
         statement: Any = Prepared(lambda: request)

@@ -367,3 +367,19 @@ def test_last_revision_includes_the_batches_of_an_abandoned_script(tmp_path: Pat
         next(outcomes)
         outcomes.close()  # as after Ctrl-C, when the later statements have already been committed
         assert con.execute("SELECT max(key.revision) FROM main").fetchone() == (con.last_revision,)
+
+
+@pytest.mark.parametrize("begin", ["", "BEGIN;"])
+def test_let_gives_the_same_value_inside_a_transaction(begin):
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.executescript(f"""
+            CREATE TABLE plans (starts timestamp, term interval, n int);
+            INSERT INTO plans VALUES ('2026-01-31', '1 month', 0);
+            {begin}
+            LET ends = (SELECT starts FROM plans) + (SELECT term FROM plans);
+            LET share = CASE WHEN (SELECT n FROM plans) > 0 THEN (SELECT 1 / n FROM plans) END;
+            ASSERT :ends = TIMESTAMP '2026-02-28' AND :share IS NULL;
+            PUT checked TRUE;
+            {begin and "COMMIT"}
+        """)
+        assert con.execute("HAS checked").fetchall() == [("checked", True)]

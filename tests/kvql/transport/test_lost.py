@@ -63,13 +63,12 @@ class Once:
 
 
 @pytest.mark.parametrize("when", ["cut_before", "cut_after"])
-def test_a_write_without_an_answer_is_of_unknown_outcome(faulty: FaultyServer, client: Client, when: str) -> None:
+def test_a_write_that_never_gets_an_answer_is_of_unknown_outcome(faulty, client, when, monkeypatch) -> None:
     client.run(put("z", 0))
-    cut = Once("write")
-    setattr(faulty.service, when, cut)
+    monkeypatch.setattr(repeats, "RETURN_S", 0.1)
+    setattr(faulty.service, when, lambda request: request.HasField("write"))
     error = failure(client, put("a", 1))
     assert error.sqlstate == "40003" and error.hint and isinstance(error, errors.OperationalError)
-    assert cut.count == 1, "never sent a second time"
     found = list(client.run(ast.Has((L("a"),))).rows)
     assert found == [("a", when == "cut_after")]
 
@@ -218,7 +217,6 @@ def test_a_server_that_shuts_down(faulty: FaultyServer) -> None:
         faulty.service.shuts_down = False
         faulty.up()
 
-    faulty.service.keeps_outcomes = True
     with kvql.connect(faulty.url, password="secret", insecure=True, autocommit=True) as con:
         con.execute("PUT n 0")
         for statement in ("BEGIN", "UPDATE n (value + 1)", "GET n", "SELECT * FROM main"):
@@ -250,10 +248,11 @@ def test_an_assertion_is_a_read_and_repeated_once(faulty: FaultyServer, client: 
     assert cut.count == 2
 
 
-def test_a_commit_without_an_answer_is_of_unknown_outcome(faulty: FaultyServer, client: Client) -> None:
+def test_a_commit_that_never_gets_an_answer_is_of_unknown_outcome(faulty, client, monkeypatch) -> None:
+    monkeypatch.setattr(repeats, "RETURN_S", 0.1)
     client.run(ast.Begin())
     client.run(put("b", 1))
-    faulty.service.cut_after = Once("transaction")
+    faulty.service.cut_after = lambda request: request.HasField("transaction")
     error = failure(client, ast.Commit())
     assert error.sqlstate == "40003" and "committed" in error.message
     assert client.transaction_state == "none"
@@ -337,9 +336,7 @@ def test_single_key_statements_of_a_broken_connection(faulty: FaultyServer) -> N
             faulty.service.cut_after = Once("write")
             tasks = [con.execute(put(f"k{i}", i)) for i in range(3)] + [con.execute(GET) for _ in range(3)]
             outcomes = await asyncio.gather(*tasks, return_exceptions=True)
-            unknown = outcomes[:3]
-            assert [e.sqlstate for e in unknown if isinstance(e, errors.Error)] == ["40003"] * 3, outcomes
-            assert len({id(e) for e in unknown}) == 3, "each has an error of its own"
+            assert [r.rowcount for r in outcomes[:3]] == [1] * 3, "writes are repeated under their keys"
             rows = [r.rows for r in outcomes[3:] if not isinstance(r, BaseException)]
             assert rows == [[("a", 1)]] * 3, "reads are repeated"
             assert (await con.execute(ast.Count())).rows == [(4,)], "the puts happened, once"
@@ -359,20 +356,6 @@ def test_an_unreadable_answer_fails_only_its_request(faulty: FaultyServer) -> No
             wrong = [outcome for outcome in outcomes if isinstance(outcome, errors.Error)]
             assert len(wrong) == 1 and "unknown type 99" in str(wrong[0]), outcomes
             assert (await con.execute(GET)).rows == [("a", 1)]
-
-    asyncio.run(main())
-
-
-def test_each_task_gets_its_own_error_when_a_connection_breaks(faulty: FaultyServer) -> None:
-    async def main() -> None:
-        async with kvql.aio.connect(faulty.url, password="secret", insecure=True) as con:
-            await con.execute(put("a", 1))
-            faulty.service.cut_before = Once("delete")
-            outcomes = await asyncio.gather(
-                con.execute(GET), con.execute(ast.DeleteKeys((L("a"),))), con.execute(GET), return_exceptions=True
-            )
-            assert isinstance(outcomes[1], errors.Error) and outcomes[1].sqlstate == "40003"
-            assert [r.rows for r in (outcomes[0], outcomes[2])] == [[("a", 1)]] * 2, outcomes
 
     asyncio.run(main())
 

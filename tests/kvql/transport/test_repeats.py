@@ -35,7 +35,6 @@ STATEMENTS = [
 
 @pytest.fixture
 def client(faulty: FaultyServer) -> Iterator[Client]:
-    faulty.service.keeps_outcomes, faulty.service.features = True, ["repeat_runs", "language_9"]
     with connect(faulty.url, password="secret", insecure=True) as made:
         yield made
 
@@ -107,21 +106,13 @@ def test_statements_that_change_nothing(faulty: FaultyServer, statement: str, wh
 
 
 @pytest.mark.parametrize("when", ["cut_before", "cut_after"])
-def test_explain_analyze_of_a_write_is_repeated_under_a_key_only(
-    faulty: FaultyServer, client: Client, when: str
-) -> None:
+def test_explain_analyze_of_a_write_is_repeated_under_a_key(faulty: FaultyServer, client: Client, when: str) -> None:
     statement = "EXPLAIN ANALYZE UPDATE main SET value = value + 1"
     client.run("PUT a 1")
     cut = Times()
     setattr(faulty.service, when, cut)
     assert len(list(client.run(statement).rows)) > 1
     assert len(cut.keys) == 2 and client.run("GET a").rows == [("a", 2)]
-    faulty.service.keeps_outcomes = False
-    with connect(faulty.url, password="secret", insecure=True) as without:
-        setattr(faulty.service, when, lambda request: request.mode == pb.MODE_EXPLAIN_ANALYZE)
-        with pytest.raises(kvql.OperationalError) as caught:
-            without.run(statement)
-        assert caught.value.sqlstate == "40003"
 
 
 def test_a_repeated_statement_returns_its_own_error(faulty: FaultyServer, client: Client) -> None:
@@ -152,7 +143,6 @@ def test_reads_and_transactions_have_no_repeat_key(faulty: FaultyServer, client:
 
 
 def test_runs_are_not_repeated_if_the_server_cannot_tell_how_far_they_were(faulty: FaultyServer) -> None:
-    faulty.service.keeps_outcomes = True
     faulty.service.cut_after = lambda request: request.WhichOneof("command") == "write"
     with connect(faulty.url, password="secret", insecure=True) as client:
         error = client.run_rows("UPSERT ? ?", [(f"k{i}", i) for i in range(3000)]).error
@@ -170,7 +160,6 @@ def test_runs_are_repeated(faulty: FaultyServer, client: Client, when: str) -> N
 
 @pytest.mark.long
 def test_reads_wait_for_the_next_server(faulty: FaultyServer) -> None:
-    faulty.service.keeps_outcomes, faulty.service.features = True, ["repeat_runs"]
     with connect(faulty.url, password="secret", insecure=True) as client:
         client.run("PUT a 1")
         cuts = iter([True] * 4)
@@ -185,7 +174,6 @@ def test_reads_wait_for_the_next_server(faulty: FaultyServer) -> None:
 def test_a_login_that_is_lost_is_repeated(faulty: FaultyServer) -> None:
     """Also if the client needs its password again, because the server does not accept its tokens any more."""
     service = faulty.service
-    service.keeps_outcomes, service.features = True, ["repeat_runs"]
     with connect(faulty.url, password="secret", insecure=True) as client:
         client.run("PUT a 1")
         service.token, service.refuse_refresh, service.lost_logins = "second", True, 2
@@ -198,7 +186,6 @@ def test_a_login_that_is_lost_is_repeated(faulty: FaultyServer) -> None:
 @pytest.mark.long
 def test_a_statement_that_waits_for_the_next_server_can_be_cancelled(faulty: FaultyServer) -> None:
     """Also while the connection still tries to tell a server about the statement before."""
-    faulty.service.keeps_outcomes, faulty.service.features = True, ["repeat_runs"]
     with connect(faulty.url, password="secret", insecure=True) as client:
         client.run("PUT a 1")
         faulty.down()
@@ -211,7 +198,6 @@ def test_a_statement_that_waits_for_the_next_server_can_be_cancelled(faulty: Fau
 
 def test_many_tasks_share_a_repeat_key(faulty: FaultyServer) -> None:
     """Each write is repeated under a key, but many of them are sent in one request with one key."""
-    faulty.service.keeps_outcomes, faulty.service.features = True, ["repeat_runs"]
 
     async def main() -> None:
         async with kvql.aio.connect(faulty.url, password="secret", insecure=True) as con:
@@ -280,7 +266,6 @@ def test_many_tasks_on_a_connection_that_keeps_breaking(faulty: FaultyServer) ->
     seed = 7
     print("seed", seed)
     chance = random.Random(seed)
-    faulty.service.keeps_outcomes, faulty.service.features = True, ["repeat_runs"]
     faulty.service.cut_before = lambda request: bool(request.repeat_key) and chance.random() < 0.02
     faulty.service.cut_after = lambda request: bool(request.repeat_key) and chance.random() < 0.02
 

@@ -41,7 +41,7 @@ CALLS: dict[str, Callable[[Any, Any], Any]] = {
 
 def test_every_call_is_in_the_list() -> None:
     methods = {m.name for m in pb.DESCRIPTOR.services_by_name["Kvql"].methods}
-    assert methods == {*CALLS, "Login", "Refresh"}
+    assert methods == {*CALLS, "Hello", "Login", "Refresh"}
 
 
 @pytest.mark.parametrize("name", CALLS)

@@ -146,7 +146,7 @@ def test_a_missing_store_is_refused_or_reported(tmp_path, started):
 def test_a_conversion_is_logged(tmp_path, started):
     old = next((Path(__file__).parents[2] / "stores").glob("format-9/**/MANIFEST")).parent
     shutil.copytree(old, tmp_path / "data")
-    assert f"converted the store in {tmp_path / 'data'} from format 9 to" in started().logs[-1].read_text()
+    assert f"upgraded the store in {tmp_path / 'data'} from format 9 to" in started().logs[-1].read_text()
 
 
 @pytest.mark.long

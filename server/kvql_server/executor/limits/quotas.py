@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Final
 from kvql import errors
 from kvql.errors import Error, Reason
 from kvql.language.names import sql_table
-from kvql.protocol import phrases
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Catalog, Quota
@@ -195,7 +194,7 @@ def _too_large(quota: Quota, pairs: int, size: int) -> Error:
         room = f"{quota.max_keys:,} keys, but this write alone needs {pairs:,}"
     return errors.error(
         errors.LIMIT,
-        phrases.NAMESPACE_HAS.format(quota.name) + f"room for {room}",
+        f"namespace {quota.name} has room for {room}",
         hint="write less data at a time, or raise the limit: "
         f"ALTER NAMESPACE {sql_table(quota.name)} SET ({option} = …)",
         part=pb.PART_NAMESPACE,
@@ -206,7 +205,7 @@ def _full(quota: Quota, used: int, most: int, what: str, option: str) -> Error:
     items = "rows" if quota.is_table else "pairs"
     return errors.error(
         errors.LIMIT,
-        phrases.NAMESPACE_HAS.format(quota.name) + f"{used:,} of {most:,} {what}",
+        f"namespace {quota.name} has {used:,} of {most:,} {what}",
         hint=f"delete some {items}, or raise the limit: ALTER NAMESPACE {sql_table(quota.name)} SET ({option} = …)",
         part=pb.PART_NAMESPACE,
     ).about(reason=Reason.NAMESPACE_QUOTA, subject=quota.name)

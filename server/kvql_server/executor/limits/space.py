@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Final
 
 from kvql import errors
 from kvql.errors import Reason
-from kvql.protocol import phrases
 from kvql_server.catalog.records import DROPPED, Catalog
 from kvql_server.engines import admin_interface
 from kvql_server.engines.admin_interface import ManagedEngine
@@ -197,7 +196,7 @@ class Space:
             )  # fmt: skip
         raise errors.error(
             errors.LIMIT,
-            f"{phrases.STORE_FULL}: this write would take the data above {self._pairs_max:,} bytes (80% of "
+            f"the store is full: this write would take the data above {self._pairs_max:,} bytes (80% of "
             f"max_bytes; about {self._live:,} are in use)",
             hint="nothing was written; free some space with DELETE, TRUNCATE or DROP NAMESPACE, or raise max_bytes",
         ).about(reason=Reason.STORE_FULL)

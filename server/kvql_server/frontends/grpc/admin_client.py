@@ -13,7 +13,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.protocol.codec import decode_error, decode_rows, encode_values, error_in_status
+from kvql.protocol.codec import decode_rows, encode_values, error_in_status
 from kvql.v1 import kvql_pb2 as pb
 from kvql.v1 import kvql_pb2_grpc
 from kvql_server.system import certs
@@ -50,8 +50,6 @@ class Remote:
         reply = _called(lambda: self._stub.Execute(request, metadata=metadata, timeout=_TIMEOUT_S), self._endpoint)
         rows: list[tuple[Any, ...]] = []
         for response in reply.responses:
-            if response.HasField("error"):  # from a server of an earlier version
-                raise decode_error(response.error)
             if response.HasField("rows"):
                 rows += decode_rows(response.rows)
         return rows

@@ -36,9 +36,9 @@ _WATCH: Final = f"{_KVQL}Watch"
 """The gRPC method that runs a WATCH. A watch has no end, so its message does not count for the user's memory limit."""
 _CONFIRMED_LATER: Final = (f"{_KVQL}Select", f"{_KVQL}Execute")
 """The methods that check their token again later, so that the check shares its confirmation with the statement."""
-_WITHOUT_TOKEN: Final = {f"{_KVQL}Login": wrong_login, f"{_KVQL}Refresh": invalid}
-"""The gRPC methods that need no access token, each with the error for a message that is too long. No message with a
-valid password is that long."""
+_WITHOUT_TOKEN: Final = {f"{_KVQL}Hello": None, f"{_KVQL}Login": wrong_login, f"{_KVQL}Refresh": invalid}
+"""The gRPC methods that need no access token, each with its own error for a message that is too long, if it has one.
+No message with a valid password is that long."""
 ADDRESS_CALLS_MAX: Final = 1_000
 """The maximum number of open calls without an access token from one client address."""
 ADDRESS_STREAMS_MAX: Final = 100

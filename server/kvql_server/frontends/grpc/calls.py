@@ -1,4 +1,4 @@
-"""Implement the methods of the gRPC service: Login, Refresh, Logout, Session, Execute, Select and Watch."""
+"""Implement the methods of the gRPC service: Hello, Login, Refresh, Logout, Session, Execute, Select and Watch."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ import grpc
 from kvql import errors
 from kvql.errors import Error
 from kvql.protocol.keepalive import HAS_OTHER_SERVERS
+from kvql.protocol.version import PROTOCOL
 from kvql.v1 import kvql_pb2 as pb
 from kvql.v1 import kvql_pb2_grpc
 from kvql_server.catalog.auth import check_login
@@ -115,6 +116,9 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
         if self.is_cut_off and any((name, value) == HAS_OTHER_SERVERS for name, value in metadata):
             hint = "connect to another server; if all fail, check MongoDB"
             raise errors.error(errors.UNAVAILABLE, "the server has lost its connection to MongoDB", hint=hint)
+
+    async def Hello(self, request: pb.HelloRequest, context: Context[Any, Any]) -> pb.HelloReply:
+        return pb.HelloReply(protocol=PROTOCOL)
 
     async def Login(self, request: pb.LoginRequest, context: Context[Any, Any]) -> pb.Tokens:
         self._send_on(context)

@@ -377,7 +377,7 @@ class Session(OpenSession):
             state.task = asyncio.create_task(self._run_lane(state))
 
     def _tell_waiting(self, lane: int) -> bool:
-        """Return False if the wait could stop another transaction: an older client would hold back its COMMIT."""
+        """Return False if the wait could delay another lane's COMMIT, as it can without ``sends_during_waits``."""
         if not self._sends_during_waits:
             return not any(state.may_keep_locks for number, state in self._lanes.items() if number != lane)
         self._filling.waiting_lanes.append(lane)

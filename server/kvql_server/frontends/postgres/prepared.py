@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql import ast, errors, parser
 from kvql.compiler import Parameters, compile_statement
+from kvql.compiler.public_names import with_public
 from kvql.errors import Error
 from kvql.language.dialects import POSTGRES
 from kvql.language.names import short
@@ -34,7 +35,7 @@ from kvql_server.frontends.postgres.statement_fast_path import Repeated
 from kvql_server.frontends.shared.text_statements import INLINE_MAX, STATEMENTS_MAX, TextStatement, located
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.resolving import Resolver, with_public
+from kvql_server.sql.resolving import Resolver
 from kvql_server.sql.type_inference import Column, document_field_types
 from kvql_server.statements.read.described import describe
 from kvql_server.transaction import Transaction

@@ -147,7 +147,7 @@ def _letters(name: str) -> str:
 def absent(path: FieldPath, scope: Scope) -> Notice:
     """Return the notice for the user that a field exists in no row. Its hint suggests the most similar name."""
     field = short(shown(path.steps))
-    message = phrases.ABSENT_FIELD + field
+    message = f"no row has a field {field}"
     if IN_TEXT in path.names:  # clients of Redis store JSON in this way
         cast = f"(CASE WHEN value::text ^= '{{' THEN value::jsonb END).{shown(path.steps)}"
         hint = f"some values are strings containing JSON; to read the field from them, use {cast}"

@@ -11,6 +11,7 @@ from functools import cache, partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql import ast, compiler, values
+from kvql.compiler.public_names import with_public
 from kvql.errors import Error
 from kvql.language.dialects import POSTGRES, copy_rules
 from kvql.node import Node as Syntax
@@ -34,7 +35,7 @@ from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import Plan
 from kvql_server.sql.planning.table_opening import STATEMENT
 from kvql_server.sql.planning.writes import WriteBinder, expressions_in, first_step, from_clause
-from kvql_server.sql.resolving import Resolver, with_public
+from kvql_server.sql.resolving import Resolver
 from kvql_server.sql.type_inference import Column, Description
 from kvql_server.sql.type_inference.document_field_types import Relied
 from kvql_server.sql.type_inference.parameters import BOOL, INT8, INTERVAL, MARK, TEXT, Parameters, type_of

@@ -23,10 +23,6 @@ def definition(text):
         return reading.read(client, "t")
 
 
-def compare(wanted, found):
-    return comparison.compare(wanted, found, is_new=False)
-
-
 @pytest.mark.parametrize(
     ("one", "other", "title"),
     [
@@ -63,9 +59,9 @@ def compare(wanted, found):
 def test_another_meaning_is_serious_in_both_directions(one, other, title):
     first = definition(one)
     second = definition(other)
-    assert compare(first, second).serious == compare(second, first).serious == [title]
-    assert title not in compare(first, second).minor + compare(first, second).additional
-    assert compare(first, first) == ([], [], [])
+    assert comparison.compare(first, second).serious == comparison.compare(second, first).serious == [title]
+    assert title not in comparison.compare(first, second).minor + comparison.compare(first, second).additional
+    assert comparison.compare(first, first) == ([], [], [])
 
 
 @pytest.mark.parametrize(
@@ -79,8 +75,8 @@ def test_another_meaning_is_serious_in_both_directions(one, other, title):
 def test_a_missing_part_is_serious_but_an_additional_one_is_not(more, title):
     larger = definition(f"{TABLE}; {more}")
     smaller = definition(TABLE)
-    assert compare(larger, smaller) == ([title], [], [])
-    assert compare(smaller, larger) == ([], [], [title])
+    assert comparison.compare(larger, smaller) == ([title], [], [])
+    assert comparison.compare(smaller, larger) == ([], [], [title])
 
 
 @pytest.mark.parametrize(
@@ -92,7 +88,7 @@ def test_a_missing_part_is_serious_but_an_additional_one_is_not(more, title):
     ],
 )
 def test_only_the_same_view_matches_a_view(found, title):
-    assert title in compare(definition(VIEW), definition(found)).serious
+    assert title in comparison.compare(definition(VIEW), definition(found)).serious
 
 
 @pytest.mark.parametrize(
@@ -114,31 +110,23 @@ def test_only_the_same_view_matches_a_view(found, title):
     ],
 )
 def test_names_and_details_are_minor(wanted, found, title):
-    assert compare(definition(wanted), definition(found)) == ([], [title], [])
+    assert comparison.compare(definition(wanted), definition(found)) == ([], [title], [])
 
 
 @pytest.mark.parametrize("subject", ["TABLE t", "COLUMN t.a", "INDEX i", "SEQUENCE s"])
 def test_another_comment_is_minor(subject):
     commented = f"{INDEX} (a); CREATE SEQUENCE s OWNED BY t.a; COMMENT ON {subject} IS "
-    serious, minor, additional = compare(definition(commented + "'one'"), definition(commented + "'two'"))
+    serious, minor, additional = comparison.compare(definition(commented + "'one'"), definition(commented + "'two'"))
     assert (serious, ["comment" in title for title in minor], additional) == ([], [True], [])
 
 
 def test_an_index_is_matched_by_its_meaning_and_only_once():
     wanted = definition(f"{INDEX} (a); CREATE INDEX j ON t (a)")
     found = definition(f"{INDEX} (a); CREATE INDEX j ON t (b); CREATE INDEX k ON t (a)")
-    assert compare(wanted, found) == ([], ["index j (called k)"], ["index j"])
+    assert comparison.compare(wanted, found) == ([], ["index j (called k)"], ["index j"])
 
 
 def test_missing_and_different_options_are_listed():
     wanted = definition("CREATE NAMESPACE t WITH (keys = 'text', max_keys = 5, default_ttl = '1h')")
     found = definition("CREATE NAMESPACE t WITH (keys = 'text', max_keys = 6)")
     assert sorted(comparison.other_options(wanted, found)) == ["option default_ttl", "option max_keys"]
-
-
-def test_the_parts_of_a_new_table_on_an_old_server_are_only_counted(monkeypatch):
-    wanted = definition("CREATE TABLE t (a int CONSTRAINT c CHECK (a > 0)); CREATE INDEX i ON t (a)")
-    found = definition("a int CONSTRAINT c CHECK (0 < a)")
-    monkeypatch.setattr(type(found.description), "knows_dialects", property(lambda _: False), raising=False)
-    assert comparison.compare(wanted, found, is_new=True).serious == ["index i"]
-    assert compare(wanted, found).serious == ["constraint c", "index i"]

@@ -16,6 +16,7 @@ from kvql_server.frontends.redis import commands as redis_commands
 from kvql_server.frontends.shared import audited
 
 import kvql
+from kvql.compiler.statements import Prepared, compile_statement
 from kvql.protocol.commands import COMMANDS
 from kvql.v1 import kvql_pb2 as pb
 from tests.server.support import Wire, command, put
@@ -229,3 +230,13 @@ def test_flushdb_is_logged(server: Server) -> None:
         with pytest.raises(redis.RedisError):
             other.pipeline().set("a", 2).execute()
         assert log.new() == ["request | main | denied"]
+
+
+def test_a_write_inside_with_is_logged_whatever_the_driver_states(server: Server) -> None:
+    with server.connect("notes") as connection:
+        connection.execute("UPSERT a 1")
+        request = compile_statement(kvql.parse_statement("WITH gone AS (DELETE FROM notes) SELECT 1"))
+        request.ClearField("language")
+        log = Log(server)
+        connection.execute(Prepared(lambda: request))
+    assert log.new() == ["delete_rows | notes | ok | all pairs"]

@@ -7,14 +7,17 @@ from types import SimpleNamespace
 
 import pytest
 import redis
+from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Put, Transaction, at_once
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.os_files import OsFiles
+from kvql_server.engines.hashtable.engine import HashTableEngine
 from kvql_server.model import write_metadata
-from kvql_server.model.commit_statement_format import line_of
+from kvql_server.model.commit_statement_format import _without_facts, line_of
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.sql.history.row_facts import FactReader
 from kvql_server.transaction import write_set
+from msgspec.structs import replace
 
 from tests.folders import add_layer, as_program, with_checkpoints
 from tests.hash_tables import back_up, close_unsaved, step
@@ -38,6 +41,20 @@ def listed(engine, storage, after):
 
 def last_facts(store, script, storage="d"):
     return dict(listed(store.engine, storage, store.revision_of(script) - 1))
+
+
+def record_as_release_0_5(monkeypatch):
+    """Make the engine store commits without the facts of their rows and statements."""
+    commit_many = HashTableEngine.commit_many
+
+    def without_facts(commit):
+        writes = [replace(write, facts="") if type(write) is base.Put else write for write in commit.writes]
+        return replace(commit, writes=writes, statements=_without_facts(commit.statements))
+
+    def commit(engine, commits, relied=()):
+        return commit_many(engine, [without_facts(one) for one in commits], relied)
+
+    monkeypatch.setattr(HashTableEngine, "commit_many", commit)
 
 
 @pytest.fixture(scope="module")
@@ -225,8 +242,7 @@ def test_the_other_ports_record_facts():
     ids=lambda text: text[:40],
 )
 def test_a_commit_without_facts_is_judged_by_its_statements(store, monkeypatch, script, expected):
-    monkeypatch.setattr(manifest, "FACTS", manifest.FORMAT + 1)  # as while a program of 0.5.0 shares the folder
-    monkeypatch.setattr(manifest, "READS", manifest.FORMAT + 1)
+    record_as_release_0_5(monkeypatch)
     assert last_facts(store, f"BEGIN; {script}; COMMIT") == {}
 
     async def judged(revision):

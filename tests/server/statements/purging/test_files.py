@@ -133,7 +133,6 @@ def test_a_large_truncation_and_a_load(store):
     assert store(f"RESTORE REVISION {truncation}; COUNT") == [(1499,)]
 
 
-@pytest.mark.filterwarnings("ignore:converted the store:kvql.DoubtWarning")
 def test_layers_of_an_older_format(tmp_path):
     with closing(Store(tmp_path)) as store:
         store("PUT a 'secret', b 'other'; VACUUM")

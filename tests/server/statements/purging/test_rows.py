@@ -250,10 +250,11 @@ def test_an_open_reader_keeps_its_snapshot_but_no_file(folder):
     [
         ("SELECT 1", "aeg", "did you mean age?"),
         ("DELETE bob", "aeg", "did you mean age?"),
-        ("DELETE bob", "version", None),
+        ("DELETE bob", "version", "did you mean key.version?"),
     ],
 )
-def test_an_absent_field_gets_a_notice_that_stops_no_strict_program(store, story, field, hint):
+@pytest.mark.filterwarnings("ignore::kvql.Warning")
+def test_an_absent_field_gets_a_notice(store, story, field, hint):
     store('PUT bob {"age": 1}')
     store(story)
     notices = store.con.execute(f"PURGE FROM main WHERE key = 'bob' AND {field} IS NULL").notices

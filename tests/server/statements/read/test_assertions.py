@@ -29,7 +29,10 @@ def local() -> Iterator[LocalSession]:
 
 
 def compiled(text: str) -> pb.AssertCommand:
-    return compile_statement(parse(text)[0]).assertion
+    """Return a command that holds its own subqueries, which the protocol allows in place of ``Request.queries``."""
+    made = compile_statement(parse(text)[0])
+    made.assertion.subqueries.extend(made.queries)
+    return made.assertion
 
 
 def program(*steps: pb.Step, constants: Any = (), names: Any = ()) -> pb.Expression:

@@ -72,15 +72,6 @@ def test_notices_of_a_report_reach_the_client(con):
     assert [notice.message for notice in cursor.notices] == ["changes to definitions are not shown"]
 
 
-def test_show_with_an_alias_is_still_a_table(con):
-    with pytest.raises(kvql.Error, match="show does not exist") as raised:
-        con.execute("SELECT * FROM (show history) AS h")
-    assert "FROM (SHOW HISTORY VERBOSE)" in raised.value.hint
-    con.executescript("CREATE TABLE show (a int); INSERT INTO show VALUES (7)")
-    assert con.execute("SELECT history.a FROM (show history)").fetchall() == [(7,)]
-    assert con.execute("SELECT diff.a FROM (show diff JOIN p ON p.id = 1)").fetchall() == [(7,)]
-
-
 @pytest.mark.parametrize(
     ("source", "marked"),
     [

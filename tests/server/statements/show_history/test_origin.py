@@ -272,15 +272,6 @@ def test_the_origin_stays_with_the_history_and_not_with_the_pairs(tmp_path, monk
         assert [row[3] for row in con.execute("SHOW HISTORY WHERE application = 'release-7' AND inserted > 0")] == []
 
 
-def test_a_folder_that_release_0_4_shares_gets_no_origin(tmp_path, monkeypatch):
-    monkeypatch.setattr(manifest, "ORIGINS", manifest.FORMAT + 1)
-    monkeypatch.setattr(manifest, "READS", manifest.FORMAT + 1)
-    with kvql.connect(tmp_path, autocommit=True, application_name="shop") as con:
-        con.execute("PUT a 1")
-        con.executemany("PUT ? 1", [("b",), ("c",)])
-        assert [row[5:] for row in con.execute("SHOW HISTORY VERBOSE")] == [("PUT ? ?", None, None, None)] * 3
-
-
 def test_the_prompt_sets_and_ends_a_comment():
     output = Output.standard(Format.TSV)
     with closing(Session(Access(Target(":memory:")))) as session:

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.engines.disk import manifest
 from kvql_server.statements.show_history import statement
 
 import kvql
@@ -135,16 +134,6 @@ def test_a_text_outlives_a_restart_and_leaves_the_files(tmp_path: Path, ending: 
 def test_a_table_whose_history_has_ended_is_marked(con: Any) -> None:
     con.executescript("ALTER NAMESPACE bills SET (history = '0s'); DELETE FROM firms")
     assert newest(con)[3] == {"bills": {"history": "ended"}, "firms": {"deleted": 2}}
-
-
-def test_a_folder_that_an_older_release_shares_gets_no_texts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(manifest, "STATEMENTS", manifest.FORMAT + 1)
-    monkeypatch.setattr(manifest, "ORIGINS", manifest.FORMAT + 1)
-    monkeypatch.setattr(manifest, "READS", manifest.FORMAT + 1)
-    with kvql.connect(tmp_path, autocommit=True) as con:
-        con.execute("PUT a 1")
-        con.executemany("PUT ? 1", [("b",), ("c",)])
-        assert [row[5] for row in con.execute("SHOW HISTORY")] == [None] * 3
 
 
 async def test_tasks_share_the_last_revision() -> None:

@@ -75,48 +75,6 @@ def test_columns_and_indexes_report_a_summary(con):
     assert "summary" in outcome(con, query)[1]
 
 
-@pytest.mark.parametrize(
-    ("rest", "is_doubtful"),
-    [
-        ("WHEN MATCHED AND m.emial IS NULL THEN DELETE", True),
-        ("AND m.emial IS NULL WHEN MATCHED THEN DELETE", True),
-        ("WHEN MATCHED AND m.emial = 'a' THEN DO NOTHING WHEN MATCHED THEN DELETE", True),
-        ("WHEN MATCHED THEN UPDATE SET email = m.emial", True),
-        ("AND m.emial = 'a' WHEN NOT MATCHED THEN INSERT VALUES ('new', 1)", True),
-        ("WHEN MATCHED AND m.value.emial IS NULL THEN DELETE", False),
-        ("WHEN MATCHED AND (m.emial = 'a' OR m.email = 'a') THEN DELETE", False),
-        ("WHEN MATCHED AND m.other IS NULL THEN DELETE", False),
-    ],
-)
-def test_merge_depends_on_a_field_that_no_pair_has(con, rest, is_doubtful):
-    con.execute('PUT g {"other": 1}')
-    count, doubts = outcome(con, f"MERGE INTO main m USING (SELECT 'f' AS k) s ON m.key = s.k {rest}")
-    assert (count, "does not exist" in doubts) == (1, is_doubtful)
-
-
-@pytest.mark.parametrize("is_block", [False, True])
-def test_a_temporary_table_hides_one_in_public(con, is_block):
-    con.execute("CREATE TABLE t (id integer)")
-    for _ in range(12):
-        assert outcome(con, "INSERT INTO public.t VALUES (?)", [1]) == (1, "")
-    con.execute("CREATE TEMPORARY TABLE t (id integer)")
-    if is_block:
-        con.execute("BEGIN")
-    for _ in range(12):
-        assert "temporary" in outcome(con, "INSERT INTO public.t VALUES (?)", [1])[1]
-    for statement in (
-        "SELECT * FROM {}",
-        "SELECT (SELECT count(*) FROM {})",
-        "UPDATE {} SET id = 2",
-        "DELETE FROM {} WHERE id = 2",
-        "TRUNCATE {}",
-    ):
-        assert "temporary" in outcome(con, statement.format("public.t"))[1]
-        assert not outcome(con, statement.format("t"))[1]
-    assert "temporary" in outcome(con, "DROP TABLE public.t")[1]
-    assert outcome(con, "SELECT * FROM public.t WHERE id = 1") == (12, "")
-
-
 @pytest.mark.parametrize("is_deleted", [False, True])
 def test_purge_says_that_it_has_not_searched_members(con, is_deleted):
     if is_deleted:

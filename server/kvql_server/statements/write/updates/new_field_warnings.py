@@ -95,7 +95,5 @@ class NewFields:
             if meant := self._dotted.get(path) or self._near.get(path):
                 if self._is_removed(meant) and not self._is_removed(path):
                     continue
-                # a warning stops strict scripts, and released ones pass with a dotted name
-                kind = WarningNotice if path in self._near else Notice
-                notices.append(kind(self._message(path), f"did you mean {short(shown(meant))}?"))
+                notices.append(WarningNotice(self._message(path), f"did you mean {short(shown(meant))}?"))
         return notices

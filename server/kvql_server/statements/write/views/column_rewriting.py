@@ -12,6 +12,7 @@ from copy import copy
 from typing import Any, Final
 
 from kvql import ast, compiler, errors
+from kvql.compiler.public_names import with_public
 from kvql.language.dialects import Dialect, copy_rules
 from kvql.language.full_names import own_name
 from kvql.language.names import exact, part, short
@@ -39,7 +40,7 @@ from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import From
 from kvql_server.sql.planning.table_opening import STATEMENT, sources_of
 from kvql_server.sql.planning.writes import STATES, from_clause
-from kvql_server.sql.resolving import Resolver, with_public
+from kvql_server.sql.resolving import Resolver
 from kvql_server.statements.read.described import columns_of
 from kvql_server.statements.read.planned import planned
 from kvql_server.transaction import Transaction

@@ -12,7 +12,6 @@ from kvql_server.statements.constraints import columns, declared
 from kvql_server.statements.write.inserts import bulk_encoder, insert_rows
 
 import kvql
-from kvql.client.base import BaseClient
 from kvql.compiler import inserts
 from kvql.files.types import survey
 from kvql.protocol import object_columns
@@ -90,11 +89,10 @@ def test_columns_store_what_single_rows_do(tmp_path, monkeypatch, kind):
         lines = [f'{{"id": {n}, "a": {MEMBERS[kind][0]}}}' if n % 3 else f'{{"id": {n}{odd}}}' for n in range(20)]
         (tmp_path / "rows.jsonl").write_text("\n".join(lines), encoding="utf-8")
         found = []
-        for sends_columns, many in ((True, 2), (False, 2), (False, 10**9)):
-            monkeypatch.setattr(BaseClient, "takes_columns", lambda _, answer=sends_columns: answer)
+        for many in (2, 10**9):
             monkeypatch.setattr(insert_rows, "_MANY", many)
             found.append(imported(tmp_path, table, "rows.jsonl"))
-        assert found[0] == found[1] == found[2], (table, member)
+        assert found[0] == found[1], (table, member)
     assert converted
 
 

@@ -8,7 +8,6 @@ from kvql_shell.script_format.layout import laid_out
 from kvql_shell.script_format.words import words
 
 import kvql
-from kvql.compiler import compile_statement
 from kvql.parser import tokens
 from kvql.parser.assist import expected
 
@@ -95,25 +94,6 @@ def test_membership_uses_an_index(con, indexed, condition):
     query = f"SELECT key FROM main WHERE {condition}"
     assert "by members" in con.execute(f"EXPLAIN {query}").fetchone()[1]
     assert con.execute(query).fetchall() == [("a",)]
-
-
-@pytest.mark.parametrize(
-    "text",
-    [
-        "UPDATE t REMOVE a",
-        "DRY RUN UPDATE t SET a[*] = 1",
-        "CHECK ACCESS UPDATE t SET i = 1 FOR i IN a END",
-        "WITH w AS (UPDATE t REMOVE a RETURNING b) SELECT * FROM w",
-        "INSERT INTO t VALUES (1) ON CONFLICT DO UPDATE REMOVE a",
-        "CREATE MATERIALIZED VIEW v AS SELECT a[*] FROM t",
-        "CREATE TABLE t (a jsonb CHECK (1 IN a[*].b))",
-        "CREATE INDEX ON t ((a[*].b))",
-        "WATCH t WHERE 1 IN a[*].b",
-        "UPDATE k (a[*].b)",
-    ],
-)
-def test_an_older_server_cannot_ignore_a_new_form(text):
-    assert compile_statement(kvql.parse_statement(text)).language == 5
 
 
 def test_a_long_loop_is_formatted_in_one_piece():
