@@ -99,7 +99,7 @@ times: $(STAMP) ## Run the tests (all, or those in PYTEST=) and save their durat
 check: $(STAMP) ## Check formatting, lint, types, import layers, generated files, golden test coverage and project conventions
 	@$(MAKE) --no-print-directory --jobs=2 check-types check-others
 
-check-release: $(STAMP) ## Run the same programs with the last release and with this code, and compare the results (needs the git history)
+check-release: $(STAMP) ## Check that the data of every release opens, and that the last release's documented examples still run; OPTIONS=data or examples runs one part (needs the git history)
 	@$(RUN) -m tests.release $(OPTIONS)
 
 check-types: $(STAMP)

@@ -1,16 +1,7 @@
-"""One bulk change of each kind, for the tests that need to know its result. Each succeeds after those before it.
+"""One bulk change of each kind, for the tests that need to know its result. Each succeeds after those before it."""
 
-``python -m tests.bulk_changes FOLDER`` makes them all in ``FOLDER/store``, and prints the states between them.
-"""
-
-import json
 import random
-import sys
-from pathlib import Path
 
-import pytest
-
-import kvql
 from tests.soak import bulk_paths
 
 ROWS = 80
@@ -85,20 +76,3 @@ def apply_in_bulk(con, name, folder):
 
 def state(con):
     return [con.execute(query).fetchall() for query in QUERIES]
-
-
-def main(folder):
-    bulk_paths.choose(pytest.MonkeyPatch(), "bulk", folder)
-    write_file(folder)
-    changes = []
-    with kvql.connect(folder / "store", autocommit=True, files=folder) as con:
-        con.executescript(SCHEMA)
-        for name in CHANGES:
-            before = state(con)
-            apply_in_bulk(con, name, folder)
-            changes.append([name, con.execute("SELECT 1").revision, before, state(con)])
-    print(json.dumps(changes))
-
-
-if __name__ == "__main__":
-    main(Path(sys.argv[1]))

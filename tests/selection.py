@@ -5,8 +5,8 @@ as long. A test without a recorded time is new, and runs in full unless it is ma
 of a file with uncommitted changes, because any of them may have a new case or a new assertion.
 
 With ``--rotation N``, as in CI, slow cases take turns: each N runs about a third of them, and three consecutive
-numbers cover them all. A test with a great many cases is spread over more turns. Old stores, the comparison with the
-last release and one test for each guarantee run every time. The golden scripts run in at most half of their extra
+numbers cover them all. A test with a great many cases is spread over more turns. Old stores, the tests of the
+release check and one test for each guarantee run every time. The golden scripts run in at most half of their extra
 configurations, and the costly tests of the tests only take their turns if their subjects have changed since ``--base``.
 """
 

@@ -32,7 +32,7 @@ jobs:
       - run: apt-get update -qq && apt-get install -y -qq python3-venv
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # make check-release takes the last release from the history
+          fetch-depth: 0 # make check-release takes every release from the history
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v2
         with:

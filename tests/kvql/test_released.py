@@ -14,7 +14,6 @@ import pytest
 
 import kvql
 import kvql.aio
-from tests.release.releases import newest_page
 from tests.servers import BIN
 
 
@@ -22,13 +21,6 @@ from tests.servers import BIN
 def test_both_commands_show_the_version(program: str) -> None:
     done = subprocess.run([BIN / program, "--version"], capture_output=True, text=True, check=True)
     assert done.stdout == f"{program} {kvql.__version__}\n"
-
-
-def test_the_changelog_and_the_upgrade_notes_begin_with_this_version() -> None:
-    headings = (Path(__file__).parents[2] / "CHANGELOG.md").read_text(encoding="utf-8").split("\n## ")[1:]
-    assert next(text for text in headings if text[0].isdigit()).startswith(kvql.__version__)
-    steps = next(line for line in newest_page().read_text(encoding="utf-8").splitlines() if line.startswith("## "))
-    assert kvql.__version__.startswith(f"{steps.split()[-1]}.")  # as in "## Upgrade from 0.7 to 0.8"
 
 
 async def test_a_plain_name_creates_its_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
