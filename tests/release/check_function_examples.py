@@ -27,5 +27,6 @@ def test_each_example_has_its_result():
 def compare(connection, section, source):
     found = _EXAMPLE.findall(section)
     assert found
-    expressions = [expression.removeprefix("* FROM ") for _, expression in found]
-    assert tables.results(connection, expressions, source) == [line for line, _ in found]
+    for line, expression in found:
+        [result] = tables.results(connection, [expression.removeprefix("* FROM ")], source)
+        assert result == line
