@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
+from importlib import import_module
 from pathlib import PurePath
 from typing import Final
 
@@ -13,6 +14,7 @@ from kvql.files.source import PACKED_ENDINGS, Source
 from kvql.files.text import encoding_of
 from kvql.language.names import is_slip, nearest
 from kvql.result import Notice
+from kvql.support.packages import install_hint
 
 CSV, TSV, JSON, JSONL, KVQL, PARQUET, XLSX = _OF_DATA = ("csv", "tsv", "json", "jsonl", "kvql", "parquet", "xlsx")
 ENV, PROPERTIES, TOML, YAML = SETTINGS = ("env", "properties", "toml", "yaml")
@@ -117,6 +119,15 @@ def named(word: ast.Name) -> str:
         hint = f"did you mean {near}?" if near else f"the supported formats are {', '.join(FORMATS)}"
         raise errors.error(errors.INVALID, f"unknown format {name}", hint=hint, span=word.span)
     return name
+
+
+def require_pyarrow() -> None:
+    """Raise 0A000 unless PyArrow is installed. The modules for Parquet can only be imported if it is."""
+    try:
+        import_module("kvql.files.parquet")
+    except ImportError:
+        hint = install_hint("'pyarrow>=21'", extra="parquet")
+        raise errors.error(errors.NOT_SUPPORTED, "Parquet files require PyArrow 21 or later", hint=hint) from None
 
 
 def of_source(source: Source, statement: ast.Import, encoding: str | None, has_delimiter: bool) -> str:

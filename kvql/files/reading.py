@@ -54,6 +54,7 @@ def rows_of(
 ) -> Rows:
     """Return the reader for a file in any format but kvql."""
     if form == formats.PARQUET:
+        formats.require_pyarrow()
         from kvql.files.readers.parquet import ParquetRows
 
         return ParquetRows(source, findings, declared)

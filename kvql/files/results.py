@@ -62,6 +62,7 @@ def _write(
             path, names, dates.as_dates(declared, rows), chosen.sheet, header=chosen.header is not False
         )
     if form == formats.PARQUET:
+        formats.require_pyarrow()
         from kvql.files.writers import parquet
 
         return parquet.write(path, list(_different(names)), columns, rows)

@@ -185,7 +185,7 @@ class _Guard:
     """Refuses to import a large library if the memory that it maps is not available. OpenBLAS, which numpy loads, would
     end the process, and the others would seem to be missing."""
 
-    MEBIBYTES: Final = {"numpy": 100, "duckdb": 128, "pyarrow": 256}
+    MEBIBYTES: Final = {"numpy": 100, "pyarrow": 256}
     is_installed = False
 
     @classmethod

@@ -1,7 +1,7 @@
 """Tell the user how to install a missing package.
 
-KVQL isn't published on a package index, so a hint never says ``pip install kvql[extra]``. It names the missing
-packages themselves, in a command for the tool that manages this installation.
+A hint gives a command for the tool that manages this installation. KVQL isn't published on a package index, so only
+a command for pip may name an extra: pip looks it up in the installed KVQL. Other commands name the missing packages.
 """
 
 from __future__ import annotations
@@ -28,12 +28,17 @@ _PACKAGE_OF_MODULE: Final = {
 """The packages whose name differs from that of the module that they provide."""
 
 
-def install_hint(*packages: str) -> str:
-    """Return advice that ends with the command that installs ``packages``, such as ``run: pip install pandas``."""
+def install_hint(*packages: str, extra: str | None = None) -> str:
+    """Return advice that ends with the command that installs ``packages``, such as ``run: pip install pandas``.
+
+    ``extra`` is the extra of KVQL that consists of these packages."""
     names = " ".join(packages)
     if getattr(sys, "frozen", False):
         return f"rebuild this application after running: pip install {names}"
-    return f"run: {_installer()} {names}"
+    installer = _installer()
+    if extra and installer == "pip install":
+        names = f"'kvql[{extra}]'"
+    return f"run: {installer} {names}"
 
 
 def _installer() -> str:

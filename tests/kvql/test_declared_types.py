@@ -15,9 +15,7 @@ from kvql_shell.main import main
 
 import kvql
 import kvql.aio
-from kvql.files import parquet
 from kvql.files.definitions.steps import Step, only
-from kvql.files.writers import parquet as writer
 from kvql.language.dialects import POSTGRES
 from kvql.values import Type
 from tests.servers import Server
@@ -129,11 +127,8 @@ def test_an_export_with_dates_is_imported_again(con: Any, tmp_path: Path, statem
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("package", ["duckdb", "pyarrow"])
-def test_parquet_has_the_declared_types(con: Any, tmp_path: Path, monkeypatch: Any, package: str) -> None:
+def test_parquet_has_the_declared_types(con: Any, tmp_path: Path) -> None:
     files = pytest.importorskip("pyarrow.parquet")
-    module = pytest.importorskip(f"{parquet.__name__}_{package}")
-    monkeypatch.setattr(writer, "chosen_package", lambda: module)
     con.executescript(TYPES)
     scalars = """INSERT INTO all_types (id, doc) VALUES (3, '5'), (4, '"[1]"'), (5, '"x"'), (6, 'null')"""
     Step(only(scalars, POSTGRES), POSTGRES).run(con._client)

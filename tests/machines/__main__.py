@@ -44,7 +44,7 @@ def failures_on(name, installation, steps, *, is_nameless=False):
 
 def main(wheel, installation):
     os.umask(0o022)
-    pip(installation, "install", "-qq", "--no-compile", f"{wheel}[settings,xlsx]", "duckdb")
+    pip(installation, "install", "-qq", "--no-compile", f"{wheel}[parquet,settings,xlsx]")
     pip(installation, "list", "--format=freeze")
     large = (uses.large_file, uses.store_with_columns)
     count = failures_on("the newest packages", installation, [*FIRST_STEPS, *large, uses.regular_expression])

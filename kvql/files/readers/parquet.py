@@ -14,7 +14,6 @@ import msgspec
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.files.column_notices import ColumnNotice
 from kvql.files.columns import NULL, Written, numbers_of, objects, written_texts
 from kvql.files.pages import (
     ABSENT,
@@ -29,11 +28,9 @@ from kvql.files.pages import (
     Texts,
     changed_file,
 )
-from kvql.files.parquet import Machine, converted_errors, opened
+from kvql.files.parquet import Machine, ParquetFile, converted_errors
 from kvql.files.source import Source
 from kvql.language.names import VALUE, short
-from kvql.result import WarningNotice
-from kvql.support.packages import install_hint
 from kvql.values import Json, Type, as_json
 from kvql.values.date_texts import TimeForm
 from kvql.values.times import timestamp_or_infinity
@@ -52,7 +49,7 @@ def _from_json(text: str) -> Any:
     return Json.dump(value) if isinstance(value, dict | list) else value
 
 
-# DuckDB writes NaN and the infinities without quotes; they become text, as in a column of floats
+# A JSON column can contain NaN and the infinities without quotes. They become strings, as in a column of floats.
 _CONSTANT: Final = re.compile("NaN|Infinity")
 _decode: Final = json.JSONDecoder(parse_float=Decimal, parse_constant=str).decode
 _CHANGES: Final[dict[str, Callable[[str], Any]]] = {
@@ -66,14 +63,10 @@ class ParquetRows:
     def __init__(self, source: Source, findings: Findings, declared: Mapping[str, Type]) -> None:
         self._source, self._path = source, os.path.abspath(source.plain_path())
         self._stamp = self._stamp_now()
-        self._file, package = opened(self._path, source.name)
-        self._errors = partial(converted_errors, package, source.name)
+        with converted_errors(source.name):
+            self._file = ParquetFile(self._path)
         types = dict(self._file.columns)
         findings.times = {name: TimeForm(kind, spelling=types[name]) for name, kind in self._file.times.items()}
-        for name in self._file.rounded:
-            message = f"column {short(name)} has decimals of more than 38 digits, which DuckDB rounds to floats"
-            notice = WarningNotice(message, f"to read them exactly, {install_hint('pyarrow')}")
-            findings.note_columns([ColumnNotice((name,), notice)])
         self._kinds = findings.types = types
         if len(self._kinds) < len(self._file.columns):
             raise errors.error(errors.DUPLICATE_COLUMN, f"{source.name}: several columns have the same name")
@@ -91,7 +84,7 @@ class ParquetRows:
 
     def __iter__(self) -> Iterator[_Page]:
         done, total = 0, sum(self._file.groups)
-        with self._errors():
+        with converted_errors(self._source.name):
             for batch in self._file.batches(ROWS_MAX):
                 count, columns = len(batch[0]), dict(zip(self._kinds, batch, strict=True))
                 self._source.count(self._source.size * count // max(total, 1))
@@ -110,7 +103,7 @@ class ParquetRows:
     def _read(self, start: int, count: int, names: Sequence[str], *, as_arrays: bool) -> Sequence[Any]:
         if self._stamp != self._stamp_now():
             raise changed_file(self._source.name)
-        with self._errors():
+        with converted_errors(self._source.name):
             return self._file.read(names, start, count, as_arrays=as_arrays)
 
 

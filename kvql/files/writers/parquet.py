@@ -1,5 +1,5 @@
 """Write rows as a Parquet file. A column has one type, which is known only at the end. So the rows are first written to
-a second file, as texts, which DuckDB or PyArrow then converts.
+a second file, as texts, which PyArrow then converts.
 
 A column gets its declared type if all its values fit. They may not: under KVQL's rules, an ``integer`` has 64 bits.
 """
@@ -16,7 +16,8 @@ from decimal import Decimal
 from itertools import islice
 from typing import Any, Final
 
-from kvql.files.parquet import Column, chosen_package, converted_errors
+from kvql.files import parquet
+from kvql.files.parquet import Column
 from kvql.files.writers import Row
 from kvql.language.names import KEY, VALUE, listed, quoted, short
 from kvql.result import Notice, ResultColumn
@@ -53,7 +54,7 @@ _text: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 
 def _type_of(declared: str) -> SqlType | None:
-    """Return the type that ``ResultColumn.declared`` names, unless only a newer server knows it."""
+    """Return the type that ``ResultColumn.declared`` names, or None if it isn't a built-in type."""
     found = sql_types.SQL_TYPES.get(re.sub(r"\(.*\)", "", declared))
     return found and found.sized(map(int, re.findall(r"(?<=[(,])[0-9]+", declared)))
 
@@ -109,7 +110,7 @@ class _Column:
 
 def write(path: str, names: Sequence[str], types: Sequence[ResultColumn], rows: Iterable[Row]) -> list[Notice]:
     """Write rows whose columns have different ``names``. Return a notice if values have become text."""
-    writer, longest, rows = chosen_package(), 0, iter(rows)
+    rows = iter(rows)
     columns = [_Column(one.declared, one.type) for one in types]
     pattern = "{" + ", ".join([f'"c{at}": %s' for at in range(len(names))]) + "}\n"
     with tempfile.TemporaryDirectory(prefix=".kvql-export-", dir=os.path.dirname(path)) as folder:
@@ -117,12 +118,10 @@ def write(path: str, names: Sequence[str], types: Sequence[ResultColumn], rows: 
         with open(os.path.join(folder, "rows.jsonl"), "w", encoding="utf-8", newline="") as spool:
             while batch := list(islice(rows, _BATCH_ROWS)):
                 cells = [column.cells(values) for column, values in zip(columns, zip(*batch, strict=True), strict=True)]
-                lines = [pattern % row for row in zip(*cells, strict=True)]
-                longest = max(longest, *map(len, lines))
-                spool.writelines(lines)
+                spool.writelines([pattern % row for row in zip(*cells, strict=True)])
         typed = [one.typed(name) for name, one in zip(names, columns, strict=True)]
-        with converted_errors(writer, path):
-            writer.write(spool.name, path, typed, longest)
+        with parquet.converted_errors(path):
+            parquet.write(spool.name, path, typed)
     texts = [(one.name, column) for one, column in zip(typed, columns, strict=True) if one == Column(one.name, "text")]
     mixed = [name for name, column in texts if column.kinds - {str}]
     of = "" if tuple(names) == (KEY, VALUE) else f" of {listed([short(quoted(name)) for name in mixed])}"

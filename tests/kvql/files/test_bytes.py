@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from tests.kvql.files.importer import Importer
-from tests.kvql.files.test_export import one_package  # noqa: F401 - a fixture
 
 VALUES = [b"\xff", b"", None, b"ab", b"\\x00", b"\0\x12"]
 COLUMNS = "(id integer PRIMARY KEY, b bytea)"
@@ -25,7 +24,6 @@ def _copied(con: Any) -> list[Any]:
     return [value for (value,) in con.execute("SELECT b FROM copy ORDER BY id")]
 
 
-@pytest.mark.usefixtures("one_package")
 @pytest.mark.parametrize(
     ("out", "back"),
     [

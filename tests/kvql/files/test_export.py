@@ -5,7 +5,6 @@ from __future__ import annotations
 import gzip
 import os
 import random
-import sys
 import threading
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -290,16 +289,7 @@ PARQUET_VALUES: dict[str, list[Any]] = {
 }
 
 
-@pytest.fixture(params=["duckdb", "pyarrow"])
-def one_package(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Hide DuckDB from KVQL, if PyArrow is to do the work."""
-    if request.param == "pyarrow":
-        monkeypatch.setitem(sys.modules, "kvql.files.parquet_duckdb", None)
-        monkeypatch.delattr("kvql.files.parquet_duckdb", raising=False)
-
-
 @pytest.mark.long
-@pytest.mark.usefixtures("one_package")
 def test_parquet_keeps_types(client: Client, tmp_path: Path) -> None:
     import duckdb
 
@@ -314,7 +304,6 @@ def test_parquet_keeps_types(client: Client, tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("one_package")
 def test_parquet_of_several_types_has_text(client: Client) -> None:
     fill(client, {"a": 1, "b": "x", "c": b"\xff", "d": Decimal("2.50")})
     assert told(client, "EXPORT TO 'a.parquet'") == [

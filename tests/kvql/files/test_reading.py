@@ -98,8 +98,7 @@ def test_a_file_that_changes(load: Importer) -> None:
 
 @pytest.mark.long
 @pytest.mark.usefixtures("small_pieces")
-@pytest.mark.parametrize("hidden", ["duckdb", "pyarrow"])
-def test_parquet(load: Importer, monkeypatch: pytest.MonkeyPatch, hidden: str) -> None:
+def test_parquet(load: Importer) -> None:
     import duckdb
 
     duckdb.execute(f"""COPY (
@@ -110,8 +109,6 @@ def test_parquet(load: Importer, monkeypatch: pytest.MonkeyPatch, hidden: str) -
             [i, NULL] AS list, 'a'::BLOB AS x,
             TIMESTAMPTZ '2026-01-01 10:00:00+00' + INTERVAL (i // 6 * 500) MILLISECONDS AS at
         FROM range(9) AS r(i)) TO '{load.folder}/a.parquet'""")
-    monkeypatch.setitem(sys.modules, f"kvql.files.parquet_{hidden}", None)
-    monkeypatch.delattr(f"kvql.files.parquet_{hidden}", raising=False)
     rows = load.asked("a.parquet")
     assert rows == load((load.folder / "a.parquet").read_bytes(), name="a.parquet").values
     assert rows[1] == {

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import zipfile
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -82,12 +81,9 @@ def test_a_workbook_changes_no_value_in_silence(load: Importer) -> None:
     assert b"<f>" not in zipfile.ZipFile(load.folder / "a.xlsx").read("xl/worksheets/sheet1.xml")
 
 
-@pytest.mark.parametrize("lacking", ["duckdb", "pyarrow"])
-def test_parquet_has_a_type_for_each_column(load: Importer, lacking: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_parquet_has_a_type_for_each_column(load: Importer) -> None:
     import duckdb
 
-    monkeypatch.setitem(sys.modules, f"kvql.files.parquet_{lacking}", None)
-    monkeypatch.delattr(f"kvql.files.parquet_{lacking}", raising=False)
     query = "SELECT n, n / 3.0 AS N, n * 1e0 AS f, now() AS at, x'00' AS b, [1] AS j, "
     query += "CASE n WHEN 1 THEN 'a' ELSE n END AS m"
     cursor = load.con.execute(f"EXPORT ({query} FROM generate_series(1, 2) n) TO 'a.parquet'")

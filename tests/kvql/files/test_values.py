@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import zipfile
 from datetime import datetime
 from decimal import Decimal
@@ -11,7 +10,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from kvql.files import parquet
+import kvql
 from kvql.files.readers import delimited
 from tests.kvql.files import test_workbooks
 from tests.kvql.files.importer import Importer
@@ -48,11 +47,8 @@ def test_folders_are_columns(load: Importer) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("package", ["duckdb", "pyarrow"])
-def test_parquet(load: Importer, monkeypatch: pytest.MonkeyPatch, package: str) -> None:
+def test_parquet(load: Importer, monkeypatch: pytest.MonkeyPatch) -> None:
     pa, pq = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
-    module = pytest.importorskip(f"kvql.files.parquet_{package}")
-    monkeypatch.setattr(parquet, "chosen_package", lambda: module)
     times = [datetime.fromisoformat(day) for day in ("9999-12-31", "1500-01-01")]
     table = pa.table({"rate": pa.array([0.1, 2.5], pa.float32()), "at": pa.array(times, pa.timestamp("us"))})
     (load.folder / "yr=2025").mkdir()
@@ -67,11 +63,29 @@ def test_parquet(load: Importer, monkeypatch: pytest.MonkeyPatch, package: str) 
     wide = Decimal("1" * 45 + ".25")
     pq.write_table(pa.table({"n": pa.array([wide], pa.decimal256(50, 2))}), load.folder / "b.parquet")
     assert rows(load, "FROM 'b.parquet'") == [(wide,)]
-    if package == "duckdb":
-        monkeypatch.setitem(sys.modules, "kvql.files.parquet_pyarrow", None)
-        monkeypatch.delattr("kvql.files.parquet_pyarrow")
-        [notice] = load.con.execute("FROM 'b.parquet'").notices
-        assert "rounds to floats" in notice.message
+
+
+@pytest.mark.long
+def test_parquet_keeps_nested_floats_and_names_that_differ_in_case(load: Importer) -> None:
+    pa, pq = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
+    table = pa.table({"a": pa.array([[0.1]], pa.list_(pa.float32())), "A": [2]})
+    pq.write_table(table, load.folder / "a.parquet")
+    assert load.asked("a.parquet") == [{"a": [Decimal("0.1")], "A": 2}]
+
+
+@pytest.mark.long
+def test_parquet_types_that_pyarrow_does_not_decode(load: Importer) -> None:
+    import duckdb
+
+    duckdb.execute(f"""COPY (
+        SELECT INTERVAL '1 month 2 days 3 seconds' AS span, TIME '24:00:00' AS closing, [INTERVAL 1 DAY] AS spans,
+            {{'a': 1}}::VARIANT AS anything) TO '{load.folder}/a.parquet'""")
+    assert rows(load, "SELECT span, closing FROM 'a.parquet'") == [("1 mon 2 days 00:00:03", "24:00:00")]
+    with pytest.raises(kvql.NotSupportedError, match="spans contains nested INTERVAL"):
+        rows(load, "SELECT spans FROM 'a.parquet'")
+    with pytest.raises(kvql.NotSupportedError, match="anything contains VARIANT"):
+        rows(load, "SELECT anything FROM 'a.parquet'")
+    assert load.fails((load.folder / "a.parquet").read_bytes(), name="a.parquet").startswith("0A000")
 
 
 def test_a_duration_keeps_its_fraction(load: Importer, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -21,6 +21,12 @@ def test_the_hint_uses_the_tool_that_manages_the_installation(marker, command, t
     assert packages.install_hint("redis", "hiredis") == f"run: {command}"
 
 
+def test_only_pip_is_asked_for_an_extra(monkeypatch):
+    assert packages.install_hint("pyarrow", extra="parquet") == "run: pip install 'kvql[parquet]'"
+    monkeypatch.setitem(sys.modules, "pip", None)
+    assert packages.install_hint("pyarrow", extra="parquet") == "run: uv pip install pyarrow"
+
+
 def test_an_environment_without_pip_gets_uv(monkeypatch):
     monkeypatch.setitem(sys.modules, "pip", None)
     assert packages.install_hint("lupa") == "run: uv pip install lupa"

@@ -76,14 +76,7 @@ def test_nan_in_another_file_is_null_unless_null_is_named(connection: Any, tmp_p
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("writer", ["duckdb", "pyarrow"])
-@pytest.mark.parametrize("reader", ["duckdb", "pyarrow"])
-def test_the_typed_columns_of_parquet_keep_them(
-    connection: Any, monkeypatch: pytest.MonkeyPatch, writer: str, reader: str
-) -> None:
-    for user, name in (("writers.parquet", writer), ("parquet", reader)):
-        package = pytest.importorskip(f"kvql.files.parquet_{name}")
-        monkeypatch.setattr(f"kvql.files.{user}.chosen_package", lambda package=package: package)
+def test_the_typed_columns_of_parquet_keep_them(connection: Any) -> None:
     connection.execute("EXPORT (SELECT id, x, day, at FROM a) TO 'a.parquet'")
     connection.execute("IMPORT FROM 'a.parquet' INTO b")
     first, second = (connection.execute(f"SELECT id, x::text, day, at FROM {name}").fetchall() for name in "ab")

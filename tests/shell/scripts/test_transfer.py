@@ -73,14 +73,8 @@ def without(kvql: Kvql, folder: Path, *packages: str) -> Kvql:
     return partial(kvql, env={"PYTHONPATH": os.pathsep.join([str(hidden), *filter(None, sys.path)])})
 
 
-@pytest.fixture(params=["duckdb", "pyarrow"])
-def one_package(request: pytest.FixtureRequest, kvql: Kvql, tmp_path: Path) -> Kvql:
-    """Return ``kvql`` with only one of the packages that read and write Parquet files."""
-    return without(kvql, tmp_path, "pyarrow" if request.param == "duckdb" else "duckdb")
-
-
 @pytest.mark.long
-def test_parquet_of_others(one_package: Kvql, tmp_path: Path) -> None:
+def test_parquet_of_others(kvql: Kvql, tmp_path: Path) -> None:
     """Columns become fields. Types that JSON does not have become text, and rows that cannot be read are rejected."""
     import duckdb
 
@@ -96,7 +90,7 @@ def test_parquet_of_others(one_package: Kvql, tmp_path: Path) -> None:
             [timestamp '2026-01-02 03:04:05', '2026-01-02 03:04:05.50'] AS times,
             {{'t': '2026-01-02 03:04:05+01'::TIMESTAMPTZ}} AS zone
         FROM range(5000) t(i)) TO '{tmp_path}/a.parquet' (FORMAT parquet, ROW_GROUP_SIZE 2048)""")
-    done = one_package("./s", "--format", "table", "-c", "IMPORT FROM 'a.parquet' KEY id")
+    done = kvql("./s", "--format", "table", "-c", "IMPORT FROM 'a.parquet' KEY id")
     assert "4,999 pairs imported" in done.stdout, done.stderr
     assert done.stdout.endswith(
         ": id integer, price decimal, day text, list json, bytes bytes, clock text, utc_clock text, exact text, "
@@ -117,14 +111,14 @@ def test_parquet_of_others(one_package: Kvql, tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_parquet_of_pandas(one_package: Kvql, tmp_path: Path) -> None:
+def test_parquet_of_pandas(kvql: Kvql, tmp_path: Path) -> None:
     """The types of Arrow that a file of pandas names beside those of Parquet do not change the result."""
     import pandas as pd
 
     time = pd.Timestamp("2026-01-02 03:04:05.123456", tz="Europe/Berlin")
     columns = {"key": ["a", "b"], "city": pd.Categorical(["Ulm", None]), "time": [time, None]}
     pd.DataFrame(columns | {"took": [pd.Timedelta(5, "us"), None]}).to_parquet(tmp_path / "a.parquet", engine="pyarrow")
-    done = one_package("./s", "--format", "table", "-c", "IMPORT FROM 'a.parquet'")
+    done = kvql("./s", "--format", "table", "-c", "IMPORT FROM 'a.parquet'")
     assert done.stdout.endswith(": key text, city text, time timestamp, took integer\n"), done.stderr
     assert [json.loads(row[2]) for row in pairs(tmp_path / "s")] == [
         {"city": "Ulm", "time": "2026-01-02T02:04:05.123456Z", "took": 5},
@@ -133,20 +127,17 @@ def test_parquet_of_pandas(one_package: Kvql, tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_parquet_that_cannot_be_used(one_package: Kvql, tmp_path: Path) -> None:
+def test_parquet_that_cannot_be_used(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.parquet").write_bytes(b"PAR1 nothing else")
-    done = one_package("./s", "-c", "IMPORT FROM 'a.parquet'")
+    done = kvql("./s", "-c", "IMPORT FROM 'a.parquet'")
     assert done.returncode == exits.FAILED and "ERROR 22023: a.parquet: " in done.stderr
 
 
 @pytest.mark.long
-def test_parquet_without_a_package(kvql: Kvql, tmp_path: Path) -> None:
+def test_parquet_without_pyarrow(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.parquet").touch()
     for statement in ("IMPORT FROM 'a.parquet'", "EXPORT TO 'b.parquet'"):
-        done = without(kvql, tmp_path, "duckdb", "pyarrow")("./s", "-c", f"UPSERT a 1; {statement}")
+        done = without(kvql, tmp_path, "pyarrow")("./s", "-c", f"UPSERT a 1; {statement}")
         assert done.returncode == exits.FAILED
-        assert (
-            "Parquet support requires the Python package duckdb, or pyarrow 21 or later\nHINT: run: pip install"
-            in done.stderr
-        )
+        assert "Parquet files require PyArrow 21 or later\nHINT: run: pip install 'kvql[parquet]'" in done.stderr
     assert not list(tmp_path.glob("b.*"))
