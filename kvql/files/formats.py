@@ -11,7 +11,7 @@ from typing import Final
 from kvql import ast, errors
 from kvql.files.hints import add_format
 from kvql.files.source import PACKED_ENDINGS, Source
-from kvql.files.text import encoding_of
+from kvql.files.text import preview
 from kvql.language.names import is_slip, nearest
 from kvql.result import Notice
 from kvql.support.packages import install_hint
@@ -143,7 +143,7 @@ def of_source(source: Source, statement: ast.Import, encoding: str | None, has_d
             raise errors.error(errors.NOT_SUPPORTED, f"{source.name} is {what}", hint=hint)
     if head[257:262] == b"ustar":
         raise errors.error(errors.NOT_SUPPORTED, f"{source.name} is a tar archive", hint="extract the archive first")
-    text = head.decode(encoding_of(head, encoding), "replace").removeprefix("\ufeff")
+    text = preview(head, encoding)
     settings = of_settings(source.member or source.name)
     if form is None and settings is not None and not has_delimiter and not _has_other_content(text, settings):
         return settings

@@ -1,7 +1,7 @@
 """Decode the bytes of data files, scripts and settings, as editors and spreadsheets save them.
 
-A byte order mark decides between UTF-8, UTF-16 and UTF-32. Without one, a text is UTF-8 unless the user names another
-encoding: to guess would change characters without a word.
+A byte order mark selects UTF-8 or UTF-16. Without one, a file is UTF-8 unless the user names another encoding. KVQL
+never guesses, because a wrong guess would silently change characters.
 """
 
 from __future__ import annotations
@@ -9,79 +9,92 @@ from __future__ import annotations
 import codecs
 import io
 import re
-from collections import deque
-from collections.abc import Iterator
-from typing import BinaryIO, Final
+from collections.abc import Iterable, Iterator
+from functools import partial
+from itertools import chain
+from typing import Any, BinaryIO, Final
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.files.hints import add_option
+from kvql.support.packages import needed_for
 from kvql.support.patterns import lazy_pattern
 
 CHUNK_BYTES: Final = 1 << 18
 _LONE_CR: Final = lazy_pattern("\r(?!\n)")
-_MARKS: Final = (
-    (codecs.BOM_UTF32_LE, "UTF-32-LE"),  # it begins with the mark of UTF-16
-    (codecs.BOM_UTF32_BE, "UTF-32-BE"),
-    (codecs.BOM_UTF16_LE, "UTF-16-LE"),
-    (codecs.BOM_UTF16_BE, "UTF-16-BE"),
-    (codecs.BOM_UTF8, "UTF-8"),
-)
+_NUL_IN_FIRST_LINE: Final = lazy_pattern("[^\r\n\0]*[\r\n]?\0")
+"""Matches UTF-16 or UTF-32 that was decoded in narrower units. Later lines may contain NUL, as exports do."""
+_INVALID: Final = "\udfff"
+"""Marks an invalid byte in decoded text, and is followed by its hexadecimal digits. No valid text has a surrogate."""
+
+
+def _mark_invalid(error: Any) -> tuple[str, int]:
+    """Keep the text before an invalid byte, so that a script stops exactly there, whatever the size of its chunks."""
+    return f"{_INVALID}{error.object[error.start]:02x}", error.end
+
+
+codecs.register_error("kvql.mark", _mark_invalid)
+
+
+def _decode(chunks: Iterable[bytes], encoding: str | None, on_error: str) -> tuple[Iterator[str], str]:
+    """Return the text in chunks, and the name of the encoding that is used. ``encoding`` names a Python codec."""
+    with needed_for("reading a text file"):
+        import webencodings
+
+    name = encoding or "UTF-8"
+    codec = codecs.lookup(name)
+    if codec.name.startswith("utf-32"):  # webencodings would take its byte order mark for that of UTF-16
+        text = codecs.iterdecode(chunks, name, on_error)
+        return chain([next(text, "").removeprefix("\ufeff")], text), name
+    # Pass the codec itself, because the web's labels have other meanings: latin1 is windows-1252 there.
+    default = webencodings.Encoding(name, codec)
+    text, used = webencodings.iter_decode(chunks, default, on_error)
+    return text, name if used is default else used.name.upper()
 
 
 def encoding_of(head: bytes, named: str | None = None) -> str:
-    """Return the encoding of a text that begins with ``head``. A byte order mark wins over the user's word."""
-    return next((name for mark, name in _MARKS if head.startswith(mark)), named or "UTF-8")
+    """Return the name of the encoding in which a file that begins with ``head`` is read."""
+    return _decode([head], named, "replace")[1]
+
+
+def preview(head: bytes, encoding: str | None = None) -> str:
+    """Decode the start of a file to recognize its format. Invalid bytes are replaced, so never use it for data."""
+    try:
+        return "".join(_decode([head], encoding, "replace")[0])
+    except UnicodeError as e:  # the encoding requires a byte order mark
+        raise _wrong_encoding(f"invalid {encoding}: {e}", has_options=True) from None
 
 
 def decoded(file: BinaryIO, encoding: str | None = None, *, has_options: bool = False) -> Iterator[str]:
-    """Yield the text of a file in chunks, without its byte order mark. At an invalid byte, yield the text before it,
-    and raise 42601. ``has_options`` says whether the hint may name the option ``encoding``."""
-    if not (has_options and file.seekable()):
-        yield from _decoded(file, encoding, has_options, counts_lines=True)
-        return
-    # Counting the lines takes as long as decoding them, so a data file is read again if an error needs their number.
-    start = file.tell()
+    """Yield the text of a file in chunks, without its byte order mark. If it has another encoding, yield the text
+    before the first invalid byte, and raise 42601.
+
+    ``has_options`` says whether the user can set the ``encoding`` option, so that the hint should name it.
+    """
+    chunks = iter(partial(getattr(file, "read1", file.read), CHUNK_BYTES), b"")
+    line = 1
     try:
-        yield from _decoded(file, encoding, has_options, counts_lines=False)
-    except Error as e:
-        if e.sqlstate == errors.SYNTAX:
-            file.seek(start)
-            deque(_decoded(file, encoding, has_options, counts_lines=True), maxlen=0)
-        raise
+        texts, name = _decode(chunks, encoding, "kvql.mark")
+        for chunk in texts:
+            if line == 1 and "\0" in chunk and _NUL_IN_FIRST_LINE.match(chunk):
+                message = "the first line contains a NUL character, as in UTF-32, or UTF-16 without a byte order mark"
+                raise _wrong_encoding(message, has_options)
+            text, invalid, rest = chunk.partition(_INVALID)
+            line += text.count("\n") or text.count("\r")
+            if text:
+                yield text
+            if invalid:
+                raise _wrong_encoding(f"invalid {name}: byte 0x{rest[:2]} on line {line}", has_options)
+    except UnicodeError as e:
+        raise _wrong_encoding(f"invalid {encoding}: {e}", has_options) from None
 
 
-def _decoded(file: BinaryIO, encoding: str | None, has_options: bool, *, counts_lines: bool) -> Iterator[str]:
-    read = getattr(file, "read1", file.read)
-    data = read(CHUNK_BYTES)
-    while any(mark.startswith(data) for mark, _ in _MARKS) and data and (more := read(CHUNK_BYTES)):
-        data += more  # a pipe has given only a part of the mark
-    name = encoding_of(data, encoding)
-    if encoding is None and name == "UTF-8" and (wide := _wide(data)):
-        raise _invalid(f"invalid UTF-8: the file looks like {wide} without a byte order mark", wide, has_options)
-    decoder = codecs.getincrementaldecoder(name)()
-    done, line, mark, ends_with_cr = 0, 1, "\ufeff", False
-    while True:
-        pending, failure = len(decoder.getstate()[0]), None
-        try:
-            text = decoder.decode(data, final=not data)
-        except UnicodeDecodeError as e:
-            text, failure = bytes(e.object[: e.start]).decode(name, "replace"), e
-        except UnicodeError as e:
-            raise errors.error(errors.SYNTAX, f"invalid {name}: {e}") from None
-        if text:
-            line += line_ends(text) - (ends_with_cr and text[0] == "\n") if counts_lines else 0
-            text, mark, ends_with_cr = text.removeprefix(mark), "", text[-1] == "\r"
-        if text:
-            yield text
-        if failure is not None:
-            place = f"byte 0x{failure.object[failure.start]:02x} on line {line}"
-            message = f"invalid {name}: {place}, at offset {done - pending + failure.start}"
-            raise _invalid(message, _likely(data) if name == "UTF-8" else "", has_options)
-        if not data:
-            return
-        done += len(data)
-        data = read(CHUNK_BYTES)
+def _wrong_encoding(message: str, has_options: bool) -> Error:
+    hint = "save the file as UTF-8"
+    if has_options:
+        hint += ", or " + add_option("encoding", None) + " with the encoding that it was saved in"
+        hint += ", such as 'windows-1252', 'shift_jis', 'utf-16-le' or 'utf-32'"
+    return errors.error(errors.SYNTAX, message, hint=hint)
 
 
 def line_ends(text: str) -> int:
@@ -98,12 +111,12 @@ def last_line_end(text: str, end: int | None = None) -> int:
     return max(last, text.rfind("\r", last + 1, max(0, end - 1))) + 1
 
 
-def script(file: BinaryIO, encoding: str | None = None) -> Iterator[str]:
+def script(file: BinaryIO, encoding: str | None = None, *, has_options: bool = False) -> Iterator[str]:
     """Yield the text of a script in chunks. If its first line ends with CR alone, all lines get LF instead. In other
     scripts, a CR stays, because it may be a part of a text in quotes."""
     has_cr_ends: bool | None = None
     start, held = "", ""
-    for chunk in decoded(file, encoding):
+    for chunk in decoded(file, encoding, has_options=has_options):
         text, held = held + chunk, ""
         if has_cr_ends is not False and text[-1] == "\r":  # an LF may follow in the next chunk
             text, held = text[:-1], "\r"
@@ -145,38 +158,3 @@ def settings(data: bytes) -> str:
         return io.StringIO("".join(decoded(io.BytesIO(data))), newline=None).read()
     except Error as e:
         raise ValueError(f"{e.message}; {e.hint}") from None
-
-
-def _invalid(message: str, likely: str, has_options: bool) -> Error:
-    hint = "save the file as UTF-8"
-    if has_options and likely:
-        hint = f"if the file is {likely}, " + add_option("encoding", likely) + f"; or {hint}"
-    return errors.error(errors.SYNTAX, message, hint=hint)
-
-
-def _wide(head: bytes) -> str:
-    """Return the name of UTF-16 if every second byte is zero."""
-    even, odd = head[:64:2], head[1:64:2]
-    if len(odd) >= 4 and not any(odd) and all(even):
-        return "utf-16-le"
-    return "utf-16-be" if len(odd) >= 4 and not any(even) and all(odd) else ""
-
-
-_SCRIPTS: Final = (("shift_jis", "[ぁ-ヶ]", 0.2), ("euc-kr", "[가-힣]", 0.95), ("gb18030", "[一-鿿]", 0.9))
-"""Encodings with two bytes for a character, each with the share that certain characters have in its texts."""
-
-
-def _likely(data: bytes) -> str:
-    """Guess the encoding of bytes that are not UTF-8, for a hint."""
-    runs = re.findall(rb"[\x80-\xff]+", data)
-    # in languages with Latin letters, other bytes than ASCII stand alone
-    if sum(map(len, runs)) < 1.5 * len(runs):
-        return "windows-1252"
-    for name, typical, share in _SCRIPTS:
-        try:
-            others = re.sub("[\0-\x7f]", "", codecs.getincrementaldecoder(name)().decode(data))
-        except UnicodeDecodeError:
-            continue
-        if others and len(re.findall(typical, others)) >= share * len(others):
-            return name
-    return "windows-1251"

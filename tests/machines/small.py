@@ -48,7 +48,7 @@ def check_program(*command):
 
 def minimal_installation(wheel, venv):
     python = venv / "bin/python"
-    uv("pip", "install", "--python", python, "--no-deps", wheel, "msgspec", floor("protobuf"))
+    uv("pip", "install", "--python", python, "--no-deps", wheel, "msgspec", floor("protobuf"), "webencodings")
     check_program(python, "-P", PROGRAM)
     connecting = run_in_new_folder(python, "-c", "import kvql.transport.wire")
     assert "connecting to a server requires the grpcio package" in connecting.stderr, connecting.stderr

@@ -71,6 +71,13 @@ def test_settings_and_passwords(save: Save) -> None:
     assert config.password_file(path) == user_commands._password_in(path) == "pä ss"
 
 
+def test_a_piped_password(save: Save, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("KVQL_PASSWORD", raising=False)
+    with save("pä ss\n").open(encoding="utf-8") as piped:
+        monkeypatch.setattr("sys.stdin", piped)
+        assert user_commands._ask_password(None) == "pä ss"
+
+
 def test_mistakes_in_settings_name_their_line(save: Save) -> None:
     with pytest.raises(config.ConfigError, match="line 3"):
         config.load({"KVQL_CONFIG": str(save("# a\n\nformat = \n"))})

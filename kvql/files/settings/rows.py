@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import re
 from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 from typing import Any, Final
@@ -12,7 +11,6 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.files import formats
 from kvql.files import text as texts
-from kvql.files.hints import add_option
 from kvql.files.options import Options
 from kvql.files.pages import PIECE_LENGTH, ROWS_MAX, Findings, Page, Part, Reject, Rows, field_value
 from kvql.files.readers.json_rows import CheckedPage, JsonRows, MemberPage
@@ -28,7 +26,6 @@ from kvql.values.limits import check_text
 
 _OVERRIDDEN: Final = WarningNotice("only the last value of each duplicate key is kept", "remove the duplicate lines")
 _REPEATED: Final = Notice("these keys are set more than once, to the same value")
-_LATIN_1: Final = "ISO-8859-1"
 
 
 def settings_rows(
@@ -41,7 +38,7 @@ def settings_rows(
 ) -> Rows:
     """Return the reader for a settings file. A YAML list has the same rows as a JSON array."""
     module: Any = module_of(form)
-    text = _text_of(source, form, options.encoding, findings)
+    text = _text_of(source, options.encoding, findings)
     remarks = Remarks(source.check)
     if form == formats.YAML and module.is_list(text, remarks):
         if options.layout not in (None, "arrays"):
@@ -94,17 +91,11 @@ def _for_query(batch: list[Setting]) -> CheckedPage:
     return CheckedPage(lines.encode, len(batch), MemberTimes(Options(date_format=""), [], []))
 
 
-def _text_of(source: Source, form: str, encoding: str | None, findings: Findings) -> str:
+def _text_of(source: Source, encoding: str | None, findings: Findings) -> str:
     with source.open() as file:
         data = file.read(BYTES_MAX + 1)
     if len(data) > BYTES_MAX:
         raise errors.error(errors.TOO_COMPLEX, f"the settings file is too large (the limit is {BYTES_MAX:,} bytes)")
-    if encoding is None and form == formats.PROPERTIES and _is_latin_1(data):
-        encoding = _LATIN_1
-        message = f"the file is not UTF-8, so it is read as {_LATIN_1}, as in Java"
-        findings.notices.append(
-            Notice(message, "to specify the encoding, " + add_option("encoding", "…"), errors.DOUBT)
-        )
     findings.options["encoding"] = texts.encoding_of(data, encoding)
     text = "".join(texts.decoded(io.BytesIO(data), encoding, has_options=True))
     text = text.replace("\r\n", "\n").replace("\r", "\n")
@@ -114,11 +105,6 @@ def _text_of(source: Source, form: str, encoding: str | None, findings: Findings
         )
         raise in_line(text.count("\n", 0, text.index("\0")) + 1, error)
     return text
-
-
-def _is_latin_1(data: bytes) -> bool:
-    """Return whether there are bytes beyond ASCII, and none of them is UTF-8 or a control character."""
-    return not data.isascii() and data.decode(errors="ignore").isascii() and not re.search(b"[\0\x80-\x9f]", data)
 
 
 def _check(setting: Setting) -> Setting:

@@ -9,6 +9,7 @@ from contextlib import nullcontext, suppress
 from typing import Any, Final
 
 from kvql.errors import Error
+from kvql.files.text import settings as text_of
 from kvql.values import NESTING_MAX, Json
 from kvql_shell.arguments import Arguments
 from kvql_shell.exits import Misuse
@@ -32,7 +33,7 @@ def add_to(parameters: dict[str, Any], options: Arguments) -> None:
                 if option == "--set-file":
                     parameters[name] = _text_or_bytes(files.read(word))
                 else:
-                    parameters[name] = json_value(utf8_text(files.read(word[1:])) if word[:1] == "@" else word)
+                    parameters[name] = json_value(text_of(files.read(word[1:])) if word[:1] == "@" else word)
             except OSError as e:
                 raise Misuse(f"{option} {setting}: {e.strerror}") from None
             except ValueError as e:

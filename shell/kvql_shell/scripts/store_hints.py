@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import ast, errors
 from kvql.client import Client
 from kvql.errors import Error, Reason
+from kvql.files.text import preview
 from kvql.language.names import sql_table
 from kvql.node import changed
 from kvql.printer import unparse, words
@@ -104,8 +105,9 @@ def _is_consul_export(path: str) -> bool:
     """Return whether a file begins like the output of ``consul kv export``. Assume so if it can't be read."""
     if os.path.isfile(path):
         with suppress(OSError), open(path, "rb") as file:
+            start = preview(file.read(4096))
             # The first record has flags, and no nested object that they could belong to.
-            return re.match(rb'\s*\[\s*\{(?:"(?:[^"\\]|\\.)*"|[^{}"])*?"flags"\s*:', file.read(4096)) is not None
+            return re.match(r'\s*\[\s*\{(?:"(?:[^"\\]|\\.)*"|[^{}"])*?"flags"\s*:', start) is not None
     return True
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Final
 
 from kvql import ast
 from kvql.client import Client
@@ -14,6 +13,7 @@ from kvql.files.definitions.model import Definition
 from kvql.files.host import namespaces
 from kvql.files.importing import import_keyed
 from kvql.files.source import Source
+from kvql.files.text import preview
 from kvql.protocol import phrases
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 from kvql_shell.display.output import Output
@@ -21,9 +21,6 @@ from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
 from kvql_shell.scripts import transfer
 from kvql_shell.subcommands import copy_definition
-
-_BEFORE_TEXT: Final = b"\xef\xbb\xbf\xfe\xff\0 \t\r\n"
-"""The bytes of byte order marks and of white space, also in UTF-16."""
 
 
 def load(path: str, memory: Client, target: Client | None, output: Output) -> None:
@@ -65,7 +62,7 @@ def _statement(path: str, source: Source) -> ast.Import:
     if form == formats.KVQL:
         raise Misuse(f"{path} contains statements; to run them: kvql run {path} TARGET")
     options = _options(strict=True)
-    if form == formats.JSON and source.head().lstrip(_BEFORE_TEXT).startswith(b"{"):
+    if form == formats.JSON and preview(source.head()).lstrip().startswith("{"):
         options += _options(layout="members")
     return ast.Import(path=ast.Literal(path), options=options)
 

@@ -145,8 +145,6 @@ def test_rejected_rows_have_their_text_and_line(load: Importer, end: str) -> Non
         ("a.csv", "", "", "the file is empty"),
         ("a.csv", CLEAN, "WITH (skip = 5)", "the file ends before line 6"),
         ("a.csv", CLEAN.encode("cp1252"), "", "byte 0xf6 on line 2"),
-        ("a.csv", CLEAN.encode("cp1252"), "", "WITH (encoding = 'windows-1252')"),
-        ("a.csv", CLEAN.encode("utf-16-le"), "", "WITH (encoding = 'utf-16-le')"),
         ("a.csv.gz", SAVED["a.csv.gz"][:-9], "", "could not decompress"),
         ("a.xls", b"\xd0\xcf\x11\xe0", "", "if the workbook is password-protected, save a copy without the password"),
         ("a.txt", "a", "", "add FORMAT followed by one of csv, tsv"),

@@ -43,10 +43,13 @@ def test_a_character_between_two_reads_is_whole() -> None:
     assert "".join(decoded(Dribble("é名🎉".encode()))) == "é名🎉"
 
 
-def test_the_error_names_the_line_of_an_invalid_byte() -> None:
-    chunks = decoded(io.BytesIO(b"PUT a 1;\nPUT b \xff2;"))
-    assert next(chunks) == "PUT a 1;\nPUT b "
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize("lines", [1, 100_000])
+def test_the_error_names_the_line_of_an_invalid_byte(end: str, lines: int) -> None:
+    valid = f"PUT a 1;{end}" * lines + "PUT b "
+    chunks: list[str] = []
     with pytest.raises(Error) as caught:
-        next(chunks)
-    assert caught.value.message == "invalid UTF-8: byte 0xff on line 2, at offset 15"
+        chunks.extend(decoded(io.BytesIO(valid.encode() + b"\xff2;")))
+    assert "".join(chunks) == valid
+    assert caught.value.message == f"invalid UTF-8: byte 0xff on line {lines + 1}"
     assert caught.value.sqlstate == "42601"

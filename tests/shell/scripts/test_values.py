@@ -69,7 +69,8 @@ def test_invalid_options(run: Run, words: str, message: bytes) -> None:
 
 
 def test_json_in_another_encoding(run: Run) -> None:
-    assert b"save the file as UTF-8" in run("--set-json", "v=@-", "-c", "COUNT", given="1".encode("utf-16"), code=1)
+    assert b"save the file as UTF-8" in run("--set-json", "v=@-", "-c", "COUNT", given='"é"'.encode("cp1252"), code=1)
+    assert "é" in run("--set-json", "v=@-", "-c", "SELECT :v", given='"é"'.encode("utf-16")).decode()
 
 
 def test_no_column_is_dropped(run: Run) -> None:

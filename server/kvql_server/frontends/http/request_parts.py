@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import io
 import re
 from collections.abc import AsyncIterator
 from typing import Annotated, Any, Final, Literal, TypeVar
@@ -14,6 +15,7 @@ from starlette.requests import Request
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.files import text as texts
 from kvql.protocol.codec import encode_values
 from kvql.protocol.origin import Claims
 from kvql.v1 import kvql_pb2 as pb
@@ -122,17 +124,19 @@ def _invalid(what: str, error: Exception) -> Error:
 
 def query(request: Request, body: bytes) -> Query:
     """Return what a request asks for. Its body is a JSON object, or the statements; those never begin with a brace."""
-    asked, body = options(request, Query), body.removeprefix(b"\xef\xbb\xbf")
-    if body.lstrip()[:1] in (b"{", b"["):
-        own, defaults = decoded(body, Query), Query()
+    asked = options(request, Query)
+    try:
+        text = "".join(texts.decoded(io.BytesIO(body)))
+    except Error as e:
+        message = f"cannot read the request body: {e.message}"
+        raise errors.error(errors.INVALID, message, hint="send it as UTF-8") from None
+    if text.lstrip()[:1] in ("{", "["):
+        own, defaults = decoded(text.encode(), Query), Query()
         for name in Query.__struct_fields__:
             if getattr(own, name) != getattr(defaults, name):
                 setattr(asked, name, getattr(own, name))
-    elif body:
-        try:
-            asked.query = body.decode()
-        except UnicodeDecodeError as e:
-            raise errors.error(errors.INVALID, f"the request body is not valid UTF-8 at byte {e.start}") from None
+    elif text:
+        asked.query = text
     if asked.format is None:
         accepted = [kind.partition(";")[0].strip().lower() for kind in request.headers.get("accept", "").split(",")]
         asked.format = _ACCEPTED.get(accepted[0], "json")  # type: ignore[assignment]  # one of the formats

@@ -125,7 +125,10 @@ def _ask_password(file: str | None) -> str:
     if "KVQL_PASSWORD" in os.environ:
         return os.environ["KVQL_PASSWORD"]
     if not sys.stdin.isatty():
-        return sys.stdin.readline().rstrip("\r\n")
+        try:
+            return first_line(sys.stdin.buffer)
+        except ValueError as e:
+            fail(f"cannot read the password from standard input: {e}", FAILED)
     password = getpass.getpass("password: ")
     if getpass.getpass("enter it again: ") != password:
         fail("the passwords do not match", FAILED)

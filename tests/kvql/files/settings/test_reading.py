@@ -56,7 +56,6 @@ def test_what_older_yaml_reads_differently_is_named(load):
     ("a.toml", "a.b = 2026-01-05 09:00:00Z", {"b": "2026-01-05T09:00:00Z"}, "are read as strings: a.b"),
     ("a.properties", "a=C:\\data", "C:data", "dropped, as in Java: a (line 1)"),
     ("a.properties", "\na title: b", "title: b", "read as settings: a (line 2)"),
-    ("a.properties", b"a=gr\xfcn", "grün", "ISO-8859-1"),
     ("a.json", '{"a": {"b": 1, "b": 2}}', {"b": 2}, "last value of each duplicate key is kept: b"),
     ("a.json", '{"a": 1e3}', 1000, "1e3 becomes 1000"),
 ])  # fmt: skip
@@ -83,7 +82,7 @@ BOMB = "a0: &a0 x\n" + "".join(f"a{n + 1}: &a{n + 1} [{f'*a{n}, ' * 10}]\n" for 
 WRONG = [
     ("env", 'a=1\n\nb="secret\n', '42601 line 3: not a valid setting, at or near "b"'),
     ("env", "a=1\nb\n", "42601 line 2"),
-    ("env", "a=1\n\0\0", "42601 line 2: the file contains the character U+0000"),
+    ("env", "a=1\nb=\0", "42601 line 2: the file contains the character U+0000"),
     ("properties", "a=1\nb=C:\\users", "42601 line 2: invalid escape"),
     ("properties", "a=\\ud800", "22023 line 1: string contains a lone surrogate"),
     ("properties", "a=" + "b\\\n" * 3000, "54001 line 1"),

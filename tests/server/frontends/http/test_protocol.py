@@ -51,6 +51,14 @@ def test_a_form_is_refused(client, path, kind):
     assert client.query("SHOW NAMESPACES").rows == []
 
 
+@pytest.mark.parametrize("body", ["SELECT 'é'", '{"query": "SELECT \'é\'"}'])
+def test_the_body_may_have_a_byte_order_mark(client, body):
+    for encoding in ("utf-8-sig", "utf-16"):
+        assert client.send("POST", "/v1/query", body.encode(encoding)).rows == [["é"]]
+    for encoding in ("cp1252", "utf-16-le", "utf-32"):
+        assert client.send("POST", "/v1/query", body.encode(encoding)).failure == (400, "22023")
+
+
 def test_the_url_must_be_utf8(client):
     def put(key):
         return client.send("POST", "/v1/query", "UPSERT ? 1", namespace="shop", params=b'["%s"]' % key)
