@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from kvql import errors
 from kvql.support.patterns import lazy_pattern
 
 _PLAIN: Final = lazy_pattern(r"[^\x00-\x1f\x7f-\x9f\u2028\u2029]*")
@@ -43,3 +44,14 @@ def in_double_quotes(text: str) -> str:
 
 def _cut(text: str) -> str:
     return text if len(text) <= 60 else text[:57] + "..."
+
+
+def decode_utf8(data: bytes) -> str:
+    """Decode a string as PostgreSQL does. Raise 22021 if it isn't UTF-8, or contains NUL."""
+    try:
+        if 0 not in data:
+            return data.decode()
+        wrong = 0
+    except UnicodeDecodeError as e:
+        wrong = data[e.start]
+    raise errors.error("22021", f'invalid byte sequence for encoding "UTF8": 0x{wrong:02x}')

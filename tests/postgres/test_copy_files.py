@@ -9,6 +9,7 @@ import pytest
 
 import kvql
 from tests import needs
+from tests.kvql.values.test_copy_text import ESCAPES
 from tests.postgres import cluster
 from tests.repetitions import enough
 
@@ -109,6 +110,13 @@ def test_odd_files(theirs, tmp_path):
             assert own == right, (content, options)
             stored += right is not None
     assert stored > count // 2
+
+
+def test_escapes(theirs, tmp_path):
+    with kvql.connect(":memory:", files=tmp_path) as ours:
+        for field, value in ESCAPES.items():
+            answers = both(theirs, ours, tmp_path, "a text, b text", f"{field}\tz\n", "FORMAT text", "SELECT * FROM t")
+            assert answers == [value and [(value, "z")]] * 2, field
 
 
 def test_cells_of_each_type(theirs, tmp_path):

@@ -24,7 +24,7 @@ from kvql.files.readers.dialects import NO_QUOTE, Dialect
 from kvql.files.readers.header import SAMPLE_ROWS
 from kvql.files.readers.sniffing import delimiter_hint, shown
 from kvql.files.source import Source
-from kvql.parser.dumps.postgres import unescaped
+from kvql.values.copy_text import unescape
 
 _END_OF_DATA: Final = "\\."
 _START: Final = 1 << 17
@@ -74,7 +74,7 @@ class _Syntax:
             return cell or EMPTY_TEXT
         if self._is_csv:
             return self._in_quotes.sub(lambda found: self._escaped.sub(r"\1", found[1]), cell) or EMPTY_TEXT
-        return unescaped(cell)
+        return unescape(cell)
 
     def is_comment(self, line: str) -> bool:
         return bool(self._comment) and line.startswith(self._comment or "")

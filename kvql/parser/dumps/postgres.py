@@ -13,9 +13,12 @@ from kvql.node import changed, maker, replaced
 from kvql.parser.build.postgres import without_nested_comments
 from kvql.parser.scripts import Parsed, Reading, parse_one
 from kvql.span import Span
+from kvql.values.copy_text import unescape
 
 _literal: Final = maker(ast.Literal)
 _NULL: Final = ast.Literal(None)
+_CELL: Final = re.compile(r"((?:[^\\\t]|\\(?!\t\Z).)*\\?)\t", re.DOTALL)
+"""Matches a cell of a COPY row with the tab after it. A tab after a backslash belongs to the cell."""
 
 _HARMLESS: Final = {
     **dict.fromkeys(("statement_timeout", "lock_timeout", "transaction_timeout"), "0"),
@@ -137,30 +140,12 @@ def insert_for(copy: ast.CopyStream) -> ast.Insert:
 
 
 def copied_row(line: str, columns: tuple[str, ...]) -> tuple[ast.Literal, ...]:
-    cells = line.split("\t")
+    cells = _CELL.findall(line + "\t") if "\\\t" in line else line.split("\t")
     if columns and len(cells) != len(columns):
         message = f"a COPY row has {names.counted(len(cells), 'value')} for {names.counted(len(columns), 'column')}"
         raise errors.error(errors.SYNTAX, message)
     return tuple(map(_cell if "\\" in line else _literal, cells))
 
 
-_ESCAPE: Final = re.compile(rb"\\(?:([0-7]{1,3})|x([0-9a-fA-F]{1,2})|(.?))", re.DOTALL)
-_LETTERS: Final = {b"b": b"\b", b"f": b"\f", b"n": b"\n", b"r": b"\r", b"t": b"\t", b"v": b"\v"}
-
-
-def _unescaped(m: re.Match[bytes]) -> bytes:
-    if m[3] == b"":
-        raise ValueError
-    return _LETTERS.get(m[3], m[3]) or bytes([int(m[1], 8) & 255 if m[1] else int(m[2], 16)])
-
-
 def _cell(text: str) -> ast.Literal:
-    return _NULL if text == "\\N" else _literal(unescaped(text))
-
-
-def unescaped(text: str) -> str:
-    """Return what a cell of COPY's text format means. Raise 22023 if its escapes give no valid text."""
-    try:
-        return _ESCAPE.sub(_unescaped, text.encode()).decode() if "\\" in text else text
-    except ValueError:
-        raise errors.error(errors.INVALID, "invalid escape in COPY data") from None
+    return _NULL if text == "\\N" else _literal(unescape(text))

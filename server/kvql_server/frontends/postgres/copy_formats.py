@@ -9,14 +9,13 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.values.copy_text import CONTROL_CHARACTERS, unescape_bytes
 from kvql_server.frontends.postgres import wire
 from kvql_server.sql.expressions.library.casts import TRUTHS
 
 Cells = Sequence[bytes | None]
 BINARY_HEAD, BINARY_END = b"PGCOPY\n\xff\r\n\0" + bytes(8), b"\xff\xff"
-_LETTERS: Final = {b"b": b"\b", b"f": b"\f", b"n": b"\n", b"r": b"\r", b"t": b"\t", b"v": b"\v"}
-_ESCAPES: Final = {byte: letter for letter, byte in _LETTERS.items()}
-_ESCAPED: Final = re.compile(rb"\\(?:([0-7]{1,3})|x([0-9a-fA-F]{1,2})|(.))", re.DOTALL)
+_ESCAPES: Final = {byte: letter for letter, byte in CONTROL_CHARACTERS.items()}
 _END_MARKER: Final = re.compile(rb"\\\.[\r\n]")
 _OF_TEXT: Final = {"format", "freeze", "encoding", "delimiter", "null", "header"}
 _OPTIONS: Final = {
@@ -133,7 +132,7 @@ class Format:
         if field == self._null and at not in self._not_null:
             return None
         if not self.is_csv:
-            return _ESCAPED.sub(_unescaped, field)
+            return unescape_bytes(field)
         field = self._in_quotes.sub(lambda found: self._doubled.sub(rb"\1", found[1]), field)
         return None if field == self._null and at in self._nullable else field
 
@@ -163,12 +162,6 @@ def _places(chosen: Any, names: Sequence[str]) -> set[int]:
     if other := set(chosen) - set(names):
         raise errors.error(errors.INVALID_REFERENCE, f'column "{min(other)}" not referenced by COPY')
     return {at for at, name in enumerate(names) if name in chosen}
-
-
-def _unescaped(found: re.Match[bytes]) -> bytes:
-    if found[3] is not None:
-        return _LETTERS.get(found[3], found[3])
-    return bytes([int(found[1], 8) & 255 if found[1] else int(found[2], 16)])
 
 
 class Rows:

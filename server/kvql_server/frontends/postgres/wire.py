@@ -10,8 +10,8 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.language.full_names import own_name, schema_of
 from kvql.result import Notice
+from kvql.values.texts import decode_utf8
 from kvql_server.model import common_errors
-from kvql_server.sql.expressions.library.types.base import decoded
 from kvql_server.sql.type_inference import Column
 
 VIOLATION: Final = "08P01"
@@ -111,7 +111,7 @@ class Body:
         if end < 0:
             raise violation("invalid string in message")
         self.at = end + 1
-        return decoded(self.data[start:end]) if end > start else ""
+        return decode_utf8(self.data[start:end]) if end > start else ""
 
     def part(self, size: int) -> bytes:
         found = self.data[self.at : self.at + size]

@@ -9,7 +9,6 @@ from kvql_server.frontends.postgres.values import decoder
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import Rules
-from kvql_server.sql.expressions.library.types.base import decoded
 from kvql_server.sql.expressions.postgres.assignments import for_any_constant
 from kvql_server.statements.constraints.declared import member_text
 
@@ -17,6 +16,7 @@ from kvql.errors import Error
 from kvql.language.dialects import POSTGRES
 from kvql.values.limits import NESTING_MAX
 from kvql.values.sql_types import named
+from kvql.values.texts import decode_utf8
 from tests.twin.values import POOLS
 
 COLUMNS = [
@@ -85,7 +85,7 @@ def test_binary_cells_get_the_members_of_an_insert(name, arguments, zone):
     cells = [rng.randbytes(rng.choice([1, 2, 4, 8, 16])) for _ in range(CHANGED)]
     for text in spellings(rng, name):
         with suppress(Error):
-            cells.append(plain.pack(plain.exact(plain.expression_cast(decoded(text)))))
+            cells.append(plain.pack(plain.exact(plain.expression_cast(decode_utf8(text)))))
     forms = {cell: form for cell in cells if (form := record.text_forms([cell]))}
     members = {cell: found[0].decode() for cell, form in forms.items() if (found := record.member_texts(form))}
     assert len(members) > 1

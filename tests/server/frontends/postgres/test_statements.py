@@ -2,6 +2,7 @@
 
 import contextlib
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from ipaddress import ip_interface
@@ -12,6 +13,7 @@ import pytest
 import redis
 from psycopg.types.json import Jsonb
 
+from tests.kvql.values.test_copy_text import ESCAPES
 from tests.server.frontends.postgres.port import connect
 from tests.servers import ADMIN, PASSWORD, WAIT_S, wait_until
 
@@ -367,3 +369,11 @@ def test_an_assignment_adds_no_dimension_to_an_array(con, item):
     with pytest.raises(psycopg.errors.ArraySubscriptError, match="wrong number of array subscripts"):
         con.execute(f"UPDATE flat SET {item} = 7")
     assert con.execute("UPDATE flat SET a[4] = 7 RETURNING a").fetchall() == [([1, None, None, 7],)]
+
+
+@pytest.mark.parametrize(("field", "value"), ESCAPES.items())
+def test_copy_escapes(con, field, value):
+    con.execute("CREATE TABLE docs (a text, b text)")
+    with fails("22021") if value is None else nullcontext():
+        load(con, "COPY docs FROM STDIN", f"{field}\tz\n")
+    assert con.execute("SELECT a, b FROM docs").fetchall() == ([] if value is None else [(value, "z")])

@@ -17,6 +17,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.values import Json, Type, display, quote, sql_types, type_of
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, Modifier, SqlType
+from kvql.values.texts import decode_utf8
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 
 Conversion: TypeAlias = Callable[[Any], Any]
@@ -217,7 +218,7 @@ class DataType:
 
     def unpack(self, data: bytes) -> Any:
         """Read the binary form. Raise ``ValueError`` or ``struct.error`` if it is wrong, or ``OverflowError``."""
-        return decoded(data)
+        return decode_utf8(data)
 
     def as_parameter(self, value: Any) -> Any:
         """Return a value as a statement must get it, because a parameter does not keep its type of SQL."""
@@ -225,7 +226,7 @@ class DataType:
 
     def parse_parameter(self, data: bytes) -> Any:
         """Read the text form of a parameter."""
-        return self.as_parameter(self.expression_cast(decoded(data)))
+        return self.as_parameter(self.expression_cast(decode_utf8(data)))
 
     def parse_parameters(self, cells: Sequence[bytes]) -> list[Any]:
         """Do the same as ``parse_parameter`` for a column of COPY."""
@@ -357,17 +358,6 @@ def invalid(target: str, text: str) -> Error:
 
 def refused(value: Any, target: str) -> Error:
     return errors.error(errors.BAD_CAST, f"cannot cast type {type_of(value).name} to {target}")
-
-
-def decoded(data: bytes) -> str:
-    """Decode a text from a client of PostgreSQL. Raise error 22021 if it is not UTF-8, or has a zero."""
-    try:
-        if 0 not in data:
-            return data.decode()
-        wrong = 0
-    except UnicodeDecodeError as e:
-        wrong = data[e.start]
-    raise errors.error("22021", f'invalid byte sequence for encoding "UTF8": 0x{wrong:02x}')
 
 
 def all_match(pattern: bytes, cells: Sequence[bytes]) -> bool:

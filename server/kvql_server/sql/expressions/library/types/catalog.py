@@ -8,8 +8,9 @@ from typing import Any
 
 from kvql import errors
 from kvql.values import Json, Type
+from kvql.values.texts import decode_utf8
 from kvql_server.sql.expressions.library.types.array_types import Array
-from kvql_server.sql.expressions.library.types.base import DataType, decoded, define
+from kvql_server.sql.expressions.library.types.base import DataType, define
 from kvql_server.sql.expressions.library.types.numbers import Integer
 
 
@@ -58,7 +59,7 @@ class Reference(Unsigned):
         return super().pack(value)
 
     def parse_parameter(self, data: bytes) -> str:
-        return decoded(data)
+        return decode_utf8(data)
 
 
 @define("int2vector", oid=22, array_oid=1006, element_oid=21)

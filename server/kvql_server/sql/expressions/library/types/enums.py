@@ -5,8 +5,9 @@ from __future__ import annotations
 from kvql import errors
 from kvql.language.names import listed, short
 from kvql.values.sql_types import ENUM_KEY, SqlType
+from kvql.values.texts import decode_utf8
 from kvql_server.sql.expressions.library.environment import Rules
-from kvql_server.sql.expressions.library.types.base import CLASSES, Ordered, decoded, refused
+from kvql_server.sql.expressions.library.types.base import CLASSES, Ordered, refused
 
 
 class Enum(Ordered):
@@ -27,7 +28,7 @@ class Enum(Ordered):
 
     def parse_parameter(self, data: bytes) -> str:
         """Leave the check to the cast in the statement. A prepared statement may be older than the label."""
-        return decoded(data)
+        return decode_utf8(data)
 
     def convert(self, value: object) -> str:
         raise refused(value, self.sql.title)

@@ -13,16 +13,9 @@ from typing import Any, Final
 from kvql.values import Json, Type, json_normal
 from kvql.values.json_text import JSON_NULL, STORED_NULL
 from kvql.values.limits import NESTING_MAX
+from kvql.values.texts import decode_utf8
 from kvql_server.sql.expressions.library import arrays, json_scalars
-from kvql_server.sql.expressions.library.types.base import (
-    Conversion,
-    DataType,
-    decoded,
-    define,
-    encoded_lines,
-    invalid,
-    refused,
-)
+from kvql_server.sql.expressions.library.types.base import Conversion, DataType, define, encoded_lines, invalid, refused
 
 _PART: Final = 500
 """The number of documents of a COPY that are checked together."""
@@ -96,7 +89,7 @@ class PlainJson(Nested):
         return value
 
     def unpack(self, data: bytes) -> Any:
-        return json_or_null(decoded(data))
+        return json_or_null(decode_utf8(data))
 
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
         try:

@@ -9,11 +9,11 @@ from typing import Any, ClassVar, Final
 
 from kvql.errors import Error
 from kvql.values import Type, display
+from kvql.values.texts import decode_utf8
 from kvql_server.sql.expressions.library.types.base import (
     Conversion,
     DataType,
     all_match,
-    decoded,
     define,
     encoded_lines,
     in_quotes,
@@ -55,7 +55,7 @@ class Text(DataType):
         return self.send_texts(values)
 
     def parse_parameter(self, data: bytes) -> str:
-        return decoded(data)
+        return decode_utf8(data)
 
     @property
     def member_pattern(self) -> str | None:
@@ -68,7 +68,7 @@ class Text(DataType):
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
         joined = b" ".join(cells)
         try:
-            decoded(joined)
+            decode_utf8(joined)
         except Error:
             return None
         if self.sql.arguments and max(map(len, map(bytes.decode, cells))) > self.sql.arguments[0]:
