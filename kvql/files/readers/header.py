@@ -60,10 +60,17 @@ def is_header(first: Row, below: Sequence[Row]) -> bool:
     return not alike or are_years or (numbers[:3] == [0, 1, 2] and steps == {1})
 
 
+def column_names(cells: Sequence[str]) -> list[str]:
+    """Return the names in a header, in lower case. A blank cell gets the name for its position, such as column1."""
+    return [f"column{number}" if is_blank(cell) else cell.strip().lower() for number, cell in enumerate(cells, 1)]
+
+
 def names_columns(row: Row, names: Collection[str]) -> bool:
     """Return whether a row has only names, and most of them are columns of a table."""
     cells = [cell.strip().lower() for cell in row.cells]
     known = {name.lower() for name in (KEY, *names)}
+    if known.intersection(cells) and known.issuperset(column_names(row.cells)):
+        return True
     others = [cell for cell in cells if cell not in known and not is_blank(cell)]
     return 2 * len(known.intersection(cells)) > len(cells) and are_names(others)
 

@@ -45,7 +45,7 @@ class Arrays:
         self._names: list[str] = []
         for number, name in enumerate(found, 1):
             own = encode_basestring(
-                str(name) if (names or self.header_rows) and name is not None else f"column{number}"
+                str(name) if (names or self.header_rows) and name not in (None, "") else f"column{number}"
             )
             self._names.append(f'{own[:-1]}_{number}"' if own in self._names else own)
         if has_header is None and not names and self.header_rows:

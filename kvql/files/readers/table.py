@@ -88,6 +88,8 @@ class Table:
         self.names = _completed(names or [""] * self.width, first.line, key_names, findings)
         self.unnamed = [at for at, name in enumerate(names) if not name and (heads or not options.names)]
         """The columns without a name in the header."""
+        if written[:1] == [KEY] and len(self.unnamed) == 1 and first.cells[self.unnamed[0]] == EMPTY_TEXT:
+            self.names[self.unnamed[0]] = ""  # this is how EXPORT writes a field whose name is the empty string
         self._least = self.width if options.cells else length(written) or self.width
         self._widths = range(self._fewest(rows[heads:]), self.width + 1)
         last = rows[:heads][-1] if heads else None
@@ -356,7 +358,7 @@ def _doubts_of_copy(options: Options) -> list[_Doubt]:
 def _by_header(written: Sequence[str], placement: Placement) -> list[str]:
     """Return the columns that a header names, if these decide where COPY puts the cells."""
     known = {name.lower(): name for name in (KEY, *placement.names)}
-    names = [known.get(name.strip().lower(), "") for name in written]
+    names = [known.get(name, "") for name in header.column_names(written)]
     is_named = all(names) and len(set(names)) == len(names)
     return names if is_named and (not placement.is_listed or names == [KEY, *placement.names]) else []
 
@@ -393,9 +395,7 @@ def _completed(names: list[str], line: int, key_names: Collection[str], findings
             message = f"line {line} has two columns called {short(name)}, so the key is ambiguous"
             raise errors.error(errors.SYNTAX, message, hint=f"rename one of the {short(name)} columns; " + hint)
         made = f"{name}_{counts[name]}" if name else f"column{number}"
-        if not name and len(names) > 1 and names.count("") == 1 and made not in key_names:
-            made = ""  # as in 0.1.0, whose programs read the field with the empty name
-        while made and made in taken:
+        while made in taken:
             made += "_"
         taken.add(made)
         out.append(made)

@@ -12,7 +12,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.files import formulas
 from kvql.files.column_notices import ColumnNotice
-from kvql.files.hints import add_key, add_option, join_hints, with_option
+from kvql.files.hints import add_option, join_hints, with_option
 from kvql.files.options import ALL_COLUMNS, AUTOMATIC, Options
 from kvql.files.pages import Findings
 from kvql.files.readers.blocks import EMPTY_TEXT, Block, SheetText
@@ -156,7 +156,7 @@ class Survey:
             if seen.has_empty_quotes and seen.of and reading.kind is Type.TEXT:
                 findings.partly_empty.add(name)
             findings.types[name] = reading.kind.name.lower() if seen.of or seen.has_empty_text or kind else "NULL"
-        self._tell({table.names[at]: at + 1 for at in table.unnamed if counts[at].of})
+        self._tell([table.names[at] for at in table.unnamed if counts[at].of and table.names[at]])
         dated = [one for one in columns.values() if one.reading.date is not None]
         note_unused_formats(
             options, [one.name for one in dated if one.reading.date is counts[one.at].rules.convert], findings
@@ -478,7 +478,7 @@ class Survey:
         severity = WarningNotice if topic in _DOUBTFUL else Notice
         self._notes.append(ColumnNotice((name,), severity(message, hint), _OF_TOPIC[topic]))
 
-    def _tell(self, unnamed: dict[str, int]) -> None:
+    def _tell(self, unnamed: list[str]) -> None:
         def note(columns: Iterable[str], message: str, hint: str | None = None) -> None:
             self._notes.append(ColumnNotice(tuple(columns), Notice(message, hint)))
 
@@ -487,14 +487,8 @@ class Survey:
             if seen.has_empty_text and not seen.of and self._options.is_for_query and not self._options.type_of(name):
                 message = f"column {short(name)} contains only blank strings, which are not NULL"
                 note([name], message, f"to treat them as NULL, write nullif(trim({sql_path([name])}), '')")
-        if "" in unnamed and self._options.is_for_query:
-            new = [*names[: unnamed[""] - 1], f"column{unnamed['']}"]
-            note([""], f"column {unnamed['']} has no name in the header", "to name it, " + add_option("names", new))
-        elif "" in unnamed:
-            message = f"column {unnamed['']} has no name in the header, so its field name is empty: value['']"
-            note([""], message, "to use it as the key, " + add_key(f"column{unnamed['']}"))
-        elif unnamed:
-            note(unnamed, f"columns without a name in the header are called {listed(list(unnamed))}")
+        if unnamed:
+            note(unnamed, f"columns without a name in the header are called {listed(unnamed)}")
         with_formulas = [name for name, seen in zip(names, self._counts, strict=True) if seen.has_formulas]
         hint = "to keep the original text, " + add_option("escape_formulas", False)
         if self._formulas:

@@ -74,10 +74,7 @@ def test_options(load: Importer, content: str | bytes, clauses: str) -> None:
         (SAVED["title-of-sheet.csv"], "skipped line 1 above the header: 'Cities'\nto start at line 1, write IMPORT"),
         (SAVED["repeated.csv"], "1 row repeats the header and was skipped, on line 3"),
         ("a,1\nb,2\n", "line 1 looks like data, so the columns are called column1, column2"),
-        (
-            ",n\n0,1\n",
-            "its field name is empty: value['']\nto use it as the key, write IMPORT FROM 'a.csv' KEY column1",
-        ),
+        (",n\n0,1\n", "columns without a name in the header are called column1"),
         (",n,,m\n0,1,2,3\n", "columns without a name in the header are called column1, column3"),
         ("a;b,c\nd;e,f\n", "assuming that the delimiter is ';', but it could also be ','"),
         ("id,n\n", "the file has no rows below its header"),
@@ -92,7 +89,7 @@ def test_a_guess_gets_a_notice(load: Importer, content: str, notice: str) -> Non
     [
         ("a,1\nb,2\n", "", [{"column1": "a", "column2": 1}, {"column1": "b", "column2": 2}]),
         ("1,2\n", "", [{"column1": 1, "column2": 2}]),
-        (",id,n\n0,a,1\n", "KEY id", [{"": 0, "n": 1}]),
+        (",id,n\n0,a,1\n", "KEY id", [{"column1": 0, "n": 1}]),
         (",id,n\n0,a,1\n", "KEY column1", [{"id": "a", "n": 1}]),
         ("1950,1990\n1960,1999\n", "", [{"column1": 1950, "column2": 1990}, {"column1": 1960, "column2": 1999}]),
         ("land,2019,2020\nDE,5,6\n", "", [{"land": "DE", "2019": 5, "2020": 6}]),
@@ -162,3 +159,40 @@ def test_a_file_that_cannot_be_used(
 ) -> None:
     assert message in load.fails(content, clauses, name)
     assert load.pairs() == {}
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        ("a.csv", ",city\n0,Ulm\n1,Rome\n"),
+        ("a.csv", '"","city"\n0,"Ulm"\n1,"Rome"\n'),
+        ("a.tsv", " \tcity\n0\tUlm\n1\tRome\n"),
+        ("a.json", '[["", "city"], [0, "Ulm"], [1, "Rome"]]'),
+    ],
+)
+def test_a_column_without_a_name_is_named_by_its_position(load: Importer, name: str, content: str) -> None:
+    assert load(content, name=name).values == [{"column1": 0, "city": "Ulm"}, {"column1": 1, "city": "Rome"}]
+    load.con.execute(f"CREATE TABLE t AS SELECT * FROM '{name}'")
+    assert load.con.execute("SELECT column1, city FROM t").fetchall() == [(0, "Ulm"), (1, "Rome")]
+
+
+@pytest.mark.parametrize("options", ["", "(HEADER)", "(FORMAT csv)", "(FORMAT csv, HEADER)"])
+def test_copy_matches_a_column_without_a_name(load: Importer, options: str) -> None:
+    (load.folder / "a.csv").write_text(",city\n0,Ulm\n")
+    load.con.execute("CREATE TABLE t (city text, column1 int)")
+    load.con.execute(f"COPY t FROM 'a.csv' {options}")
+    assert load.con.execute("SELECT column1, city FROM t").fetchall() == [(0, "Ulm")]
+
+
+def test_empty_cells_are_not_a_header_for_copy(load: Importer) -> None:
+    (load.folder / "a.csv").write_text(",,x\na,b,y\n")
+    load.con.execute("CREATE TABLE t (column1 text, column2 text, c text)")
+    load.con.execute("COPY t FROM 'a.csv' (FORMAT csv)")
+    assert load.con.execute("SELECT c FROM t").fetchall() == [("x",), ("y",)]
+
+
+def test_an_export_keeps_a_field_with_an_empty_name(load: Importer) -> None:
+    load.con.execute('PUT a {"": 1, "b": 2}')
+    load.con.execute("EXPORT TO 'a.csv'")
+    load.clear()
+    assert load((load.folder / "a.csv").read_bytes()).pairs == {"a": {"": 1, "b": 2}}

@@ -69,10 +69,14 @@ TABLES: dict[str, Case] = {
     "second header": ("a,n\nName,Zahl\nx,1\n", rows("a,n", ("Name", "Zahl"), ("x", "1")), "header = 2"),
     "row names": (
         '"name","n"\n"1","pen",1\n"2","ink",2\n',
-        [{"": n, **row} for n, row in enumerate(PENS, 1)],
+        [{"column1": n, **row} for n, row in enumerate(PENS, 1)],
         "row_names",
     ),
-    "table of R": ('"n" "t"\n"a b" 1 "x y"\n"c" 2 "z"\n', rows(",n,t", ("a b", 1, "x y"), ("c", 2, "z")), "row_names"),
+    "table of R": (
+        '"n" "t"\n"a b" 1 "x y"\n"c" 2 "z"\n',
+        rows("column1,n,t", ("a b", 1, "x y"), ("c", 2, "z")),
+        "row_names",
+    ),
     "short rows": ("a,n,t\nx,1\ny,2,z\nw,3\n", rows("a,n,t", ("x", 1, None), ("y", 2, "z"), ("w", 3, None)), "fill"),
     "single quotes": ("'name';'n'\n'pen';1\n'ink';2\n", PENS, "single quotes"),
     "single quotes in cells": (
@@ -177,7 +181,7 @@ def test_the_rows_as_they_were_meant(load: Importer, monkeypatch: pytest.MonkeyP
         ("t\n# a\n", "comment = ''", [{"t": "# a"}]),
         ("name,n\nName,Zahl\npen,1\nink,2\n", "header = 2", PENS),
         ("t,n\n,kg\nx,1\n", "header = 1", rows("t,n", (None, "kg"), ("x", "1"))),
-        ("t,u\na,b,c\n", "row_names = true", rows(",t,u", ("a", "b", "c"))),
+        ("t,u\na,b,c\n", "row_names = true", rows("column1,t,u", ("a", "b", "c"))),
         ("t,u\na\nb,c\n", "fill = true", rows("t,u", ("a", None), ("b", "c"))),
         ('t,u\n"a,b\n', "quote = ''", rows("t,u", ('"a', "b"))),
         ("t\n'a'\nb\n", "quote = ''''", rows("t", ("a",), ("b",))),
