@@ -101,7 +101,7 @@ def test_rejected_rows_have_their_text_and_line(load: Importer, end: str) -> Non
         (f"[{A}]\n[{B}]\n", "", "line 2: unexpected text after the end of the JSON value"),
         (f'[{A}, {{"i', "KEY id", "1 pair written, up to line 1"),
         (f"[{A}\n{B}]", "", "line 2: expected ','"),
-        ("\x00\x01", "", "expected a JSON object or an array of objects"),
+        ("\x01\x02", "", "expected a JSON object or an array of objects"),
         ("", "", "the file is empty"),
         ("[1, 2]", "", "all 2 rows were rejected"),
         (f'{{"a": [{A}], "b": [{B}]}}', "", "choose one: IMPORT FROM 'a.json' WITH (path = 'a')"),
