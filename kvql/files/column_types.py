@@ -95,8 +95,8 @@ def value_types(rows: Input) -> dict[str, set[Type]]:
 def typed_source(node: ast.File, files: Sequence[DataFile]) -> tuple[ast.Derived, dict[str, Notice]]:
     """Return a subquery that casts each column of an opened file to its type, and any notices by column.
 
-    CREATE TABLE … AS then declares these types, even on an older server. A column with values of several types isn't
-    cast, and so becomes ``any``.
+    CREATE TABLE … AS then declares these types. A column with values of several types isn't cast, and so
+    becomes ``any``.
     """
     rows: Input = node.rows
     times = {rows.message.columns[one.column]: one for one in rows.message.times}

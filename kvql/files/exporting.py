@@ -371,9 +371,7 @@ class _Export:
     def _write_result(self, path: str, columns: Sequence[ResultColumn], rows: Iterator[tuple[Any, ...]]) -> None:
         declared_types = self._host.session.declared_types
         positions = [at for at, column in enumerate(columns) if column.declared in ("json", "jsonb")]
-        # released programs rely on the bare strings of a query
-        is_query = self._statement.query is not None or bool(self._description.view)
-        if positions and (declared_types or self._form in results.BINARY or not is_query):
+        if positions:
             rows = map(partial(self._respelt_cells, positions), rows)
         self.notices += results.write(path, self._form, self._options, columns, rows, declared_types=declared_types)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from kvql import ast, errors
+from kvql import ast
 from kvql.files.host import Session
 from kvql.language.full_names import PUBLIC, TEMPORARY, full_name, schema_of
 
@@ -23,11 +23,10 @@ def enums_of(session: Session) -> dict[str, list[str]]:
 
 
 def of_store(session: Session) -> tuple[list[str], dict[str, list[str]]]:
-    """Return the schemas and enums that the user may see. A server without a catalog has none."""
-    try:
-        return [name for (name,) in session.run(_SCHEMAS).rows], enums_of(session)
-    except (errors.ProgrammingError, errors.DataError, errors.NotSupportedError):
+    """Return the schemas and enums that the user may see. A foreign store, such as Redis, has none."""
+    if session.foreign is not None:
         return [], {}
+    return [name for (name,) in session.run(_SCHEMAS).rows], enums_of(session)
 
 
 def create(session: Session, schemas: Iterable[str], enums: Mapping[str, Sequence[str]]) -> None:

@@ -92,3 +92,15 @@ def test_parquet_has_a_type_for_each_column(load: Importer) -> None:
     assert file.columns == ["n", "N_2", "f", "at", "b", "j", "m"]
     types = ["BIGINT", "DECIMAL", "DOUBLE", "TIMESTAMP WITH TIME ZONE", "BLOB", "JSON", "VARCHAR"]
     assert [str(kind).partition("(")[0] for kind in file.types] == types
+
+
+@pytest.mark.parametrize("name", ["a.csv", "a.jsonl"])
+def test_the_strings_in_a_json_column_of_a_query_can_be_imported(load: Importer, name: str) -> None:
+    load.con.executescript("""
+        PRAGMA rules = postgres;
+        CREATE TABLE t (id int PRIMARY KEY, doc jsonb);
+        INSERT INTO t VALUES (1, '"x"'), (2, '"[1]"'), (3, '"5"');""")
+    query = "SELECT id, doc::text, jsonb_typeof(doc) FROM t"
+    before = load.con.execute(query).fetchall()
+    load.con.executescript(f"EXPORT (SELECT id, doc FROM t) TO '{name}'; DELETE FROM t; IMPORT FROM '{name}' INTO t")
+    assert load.con.execute(query).fetchall() == before
