@@ -17,7 +17,6 @@ from typing import Any, BinaryIO, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.files.hints import add_option
-from kvql.support.packages import needed_for
 from kvql.support.patterns import lazy_pattern
 
 CHUNK_BYTES: Final = 1 << 18
@@ -38,6 +37,9 @@ codecs.register_error("kvql.mark", _mark_invalid)
 
 def _decode(chunks: Iterable[bytes], encoding: str | None, on_error: str) -> tuple[Iterator[str], str]:
     """Return the text in chunks, and the name of the encoding that is used. ``encoding`` names a Python codec."""
+    # The shell imports this module at each start, but most commands read no file.
+    from kvql.support.packages import needed_for
+
     with needed_for("reading a text file"):
         import webencodings
 
