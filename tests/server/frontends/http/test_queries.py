@@ -163,6 +163,14 @@ def upload(client, body, **options):
 
 
 @pytest.mark.long
+def test_an_upload_in_another_encoding_needs_the_option(client):
+    body = "key,value\na,Rīga\n".encode("cp1257")
+    assert "WITH (encoding = …)" in upload(client, body).json["error"]["hint"]
+    assert upload(client, body, clauses="WITH (encoding = 'cp1257')").status == 200
+    assert client.query("SELECT value FROM orders").rows == [["Rīga"]]
+
+
+@pytest.mark.long
 def test_an_upload_is_previewed_and_imported(client):
     assert ["column", "total", "decimal"] in upload(client, ORDERS, dry_run="true").rows
     assert client.query("SHOW NAMESPACES").rows == []
