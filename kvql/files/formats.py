@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
+from importlib import import_module
 from pathlib import PurePath
 from typing import Final
 
 from kvql import ast, errors
 from kvql.files.hints import add_format
 from kvql.files.source import PACKED_ENDINGS, Source
-from kvql.files.text import encoding_of
+from kvql.files.text import preview
 from kvql.language.names import is_slip, nearest
 from kvql.result import Notice
+from kvql.support.packages import install_hint
 
 CSV, TSV, JSON, JSONL, KVQL, PARQUET, XLSX = _OF_DATA = ("csv", "tsv", "json", "jsonl", "kvql", "parquet", "xlsx")
 ENV, PROPERTIES, TOML, YAML = SETTINGS = ("env", "properties", "toml", "yaml")
@@ -119,6 +121,15 @@ def named(word: ast.Name) -> str:
     return name
 
 
+def require_pyarrow() -> None:
+    """Raise 0A000 unless PyArrow is installed. The modules for Parquet can only be imported if it is."""
+    try:
+        import_module("kvql.files.parquet")
+    except ImportError:
+        hint = install_hint("'pyarrow>=21'", extra="parquet")
+        raise errors.error(errors.NOT_SUPPORTED, "Parquet files require PyArrow 21 or later", hint=hint) from None
+
+
 def of_source(source: Source, statement: ast.Import, encoding: str | None, has_delimiter: bool) -> str:
     """Return the format in which IMPORT reads a file."""
     form = by_ending(source.member or source.name) if statement.format is None else named(statement.format)
@@ -132,7 +143,7 @@ def of_source(source: Source, statement: ast.Import, encoding: str | None, has_d
             raise errors.error(errors.NOT_SUPPORTED, f"{source.name} is {what}", hint=hint)
     if head[257:262] == b"ustar":
         raise errors.error(errors.NOT_SUPPORTED, f"{source.name} is a tar archive", hint="extract the archive first")
-    text = head.decode(encoding_of(head, encoding), "replace").removeprefix("\ufeff")
+    text = preview(head, encoding)
     settings = of_settings(source.member or source.name)
     if form is None and settings is not None and not has_delimiter and not _has_other_content(text, settings):
         return settings

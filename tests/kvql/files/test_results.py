@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import zipfile
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -82,12 +81,9 @@ def test_a_workbook_changes_no_value_in_silence(load: Importer) -> None:
     assert b"<f>" not in zipfile.ZipFile(load.folder / "a.xlsx").read("xl/worksheets/sheet1.xml")
 
 
-@pytest.mark.parametrize("lacking", ["duckdb", "pyarrow"])
-def test_parquet_has_a_type_for_each_column(load: Importer, lacking: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_parquet_has_a_type_for_each_column(load: Importer) -> None:
     import duckdb
 
-    monkeypatch.setitem(sys.modules, f"kvql.files.parquet_{lacking}", None)
-    monkeypatch.delattr(f"kvql.files.parquet_{lacking}", raising=False)
     query = "SELECT n, n / 3.0 AS N, n * 1e0 AS f, now() AS at, x'00' AS b, [1] AS j, "
     query += "CASE n WHEN 1 THEN 'a' ELSE n END AS m"
     cursor = load.con.execute(f"EXPORT ({query} FROM generate_series(1, 2) n) TO 'a.parquet'")
@@ -96,3 +92,15 @@ def test_parquet_has_a_type_for_each_column(load: Importer, lacking: str, monkey
     assert file.columns == ["n", "N_2", "f", "at", "b", "j", "m"]
     types = ["BIGINT", "DECIMAL", "DOUBLE", "TIMESTAMP WITH TIME ZONE", "BLOB", "JSON", "VARCHAR"]
     assert [str(kind).partition("(")[0] for kind in file.types] == types
+
+
+@pytest.mark.parametrize("name", ["a.csv", "a.jsonl"])
+def test_the_strings_in_a_json_column_of_a_query_can_be_imported(load: Importer, name: str) -> None:
+    load.con.executescript("""
+        PRAGMA rules = postgres;
+        CREATE TABLE t (id int PRIMARY KEY, doc jsonb);
+        INSERT INTO t VALUES (1, '"x"'), (2, '"[1]"'), (3, '"5"');""")
+    query = "SELECT id, doc::text, jsonb_typeof(doc) FROM t"
+    before = load.con.execute(query).fetchall()
+    load.con.executescript(f"EXPORT (SELECT id, doc FROM t) TO '{name}'; DELETE FROM t; IMPORT FROM '{name}' INTO t")
+    assert load.con.execute(query).fetchall() == before
