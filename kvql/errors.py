@@ -278,20 +278,6 @@ class ReplicaWarning(Warning, RuntimeWarning):
     """A replica can't reach its server, has switched to a restored store, or can't copy its table."""
 
 
-class _ReasonAttribute:
-    """Provides ``Error.reason``, unless a subclass has its own attribute of that name.
-
-    A property would reject or intercept the subclass's assignments. This descriptor has no ``__set__``, so an instance
-    attribute takes precedence over it.
-    """
-
-    def __get__(self, error: Error | None, owner: type) -> str | None:
-        if error is None:  # otherwise, a dataclass would use this descriptor as the default of its field
-            raise AttributeError("reason")
-        # a mixin may come after Error among the base classes
-        return getattr(super(Error, error), "reason", error.facts.get("reason"))
-
-
 class Error(Exception):
     """The base class of all KVQL errors. ``str(error)`` returns the same text that the shell prints.
 
@@ -309,8 +295,6 @@ class Error(Exception):
     - ``unsent``: the statement never reached the server.
     - ``rolled_back``: the server didn't respond in time, so the client is rolling back the transaction.
     """
-
-    reason = _ReasonAttribute()
 
     def __init__(
         self,
@@ -342,26 +326,21 @@ class Error(Exception):
         """The position in its script at which ``source`` starts."""
 
     @property
+    def reason(self) -> str | None:
+        """A constant from ``Reason`` that is more specific than the error code, or None."""
+        return self.facts.get("reason")
+
+    @property
     def line(self) -> int | None:
         """The line number of the error, or None if its position isn't known."""
         place = self._position()
-        line: int | None = vars(self).get("line", None if place is None else place.line)
-        return line
-
-    @line.setter
-    def line(self, line: int | None) -> None:
-        vars(self)["line"] = line
+        return None if place is None else place.line
 
     @property
     def column(self) -> int | None:
         """The column number of the error within its line, or None if its position isn't known."""
         place = self._position()
-        column: int | None = vars(self).get("column", None if place is None else place.column)
-        return column
-
-    @column.setter
-    def column(self, column: int | None) -> None:
-        vars(self)["column"] = column  # a subclass may use this name for its own purposes
+        return None if place is None else place.column
 
     def _position(self) -> Position | None:
         """Return the position of the mistake in the whole text, or else that of its statement in a script."""

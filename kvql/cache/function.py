@@ -16,7 +16,7 @@ from kvql.cache.keys import CallKeys
 from kvql.cache.naming import Identity, Rule
 from kvql.cache.texts import Shape, Shows
 from kvql.cache.traits import may_have_data
-from kvql.mapping.coding import Coding, Outdated, is_reading_result
+from kvql.mapping.coding import Coding, Outdated
 from kvql.mapping.store import Store
 from kvql.mapping.values import MISSING, unchanged
 from kvql.support.warning import advise, emit
@@ -58,7 +58,6 @@ class Function:
         self._subjects: set[str] = set()
         self._has_own_type = coding.encoding != cache._value_encoding
         self._is_remote = self.backend.is_remote
-        self._has_own_get = type(cache).get is not Store.get
 
     def _attach(self, cache: Cache[Any, Any]) -> None:
         self.cache = cache
@@ -127,8 +126,6 @@ class Function:
     def read(self, key: str) -> Any:
         """Return the stored result, or ``MISSING``. Raise the errors of the store."""
         cache = self.cache
-        if self._has_own_get and not self._has_own_type:  # a subclass may refuse results, or count them
-            return self._read_by_override(key)
         # ``_stored`` has no time limit, and converts the documents that a type needs as they are written
         if self._has_own_type or (self._is_remote and not self.backend.holds_connection):
             stored = self.backend.run(self.home.read_in_time, key, writes=False)
@@ -148,15 +145,6 @@ class Function:
                 "decoding", f"a cached result of {self.keys.name} cannot be read and will be recomputed: {reason}"
             )
             return MISSING
-
-    def _read_by_override(self, key: str) -> Any:
-        token = is_reading_result.set(True)
-        try:
-            return results.with_large_int(self.coding, self.cache.get(key, MISSING))
-        except Outdated:
-            return MISSING
-        finally:
-            is_reading_result.reset(token)
 
     # ── warnings ──────────────────────────────────────────────────────────────────────────────────────────────────
 

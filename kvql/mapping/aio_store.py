@@ -13,7 +13,6 @@ from kvql._async import AsyncAttempts, AsyncConnection
 from kvql.client.rows import Row
 from kvql.compiler import Given
 from kvql.language.names import in_quotes
-from kvql.mapping import overrides
 from kvql.mapping.async_backend import AsyncBackend, AsyncBorrowedBackend
 from kvql.mapping.async_pairs import AsyncPairs
 from kvql.mapping.coding import coding_for
@@ -48,10 +47,6 @@ class Store(AsyncPairs[V, K]):
         self._name = in_quotes(self._namespace)
         self._encode = encoder
         self._decode = decoder
-
-    def __init_subclass__(cls, **options: Any) -> None:
-        super().__init_subclass__(**options)
-        overrides.track(cls, AsyncPairs.get)
 
     def __repr__(self) -> str:
         state = ", closed" if self._kvql_backend.is_closed else ""
@@ -132,21 +127,11 @@ class Store(AsyncPairs[V, K]):
         return await self._kvql_backend.run_waiting(lambda con: self._fetch_own(con, statement, parameters, keeps_json))
 
     async def __getitem__(self, key: K) -> V:
-        cls = type(self)
-        # a subclass that also has its own operator has already changed the key or the value there
-        has_override = cls.get is not AsyncPairs.get and cls.__getitem__ is Store.__getitem__
-        if has_override and overrides.applies(self, AsyncPairs.get):
-            return await self._get_by_override(key)
         text = self._stored_key(key)
         stored = await self._stored(text)
         if stored is MISSING:
             raise KeyError(key)
         return self._value_for(text, stored)
-
-    async def _get_by_override(self, key: K) -> V:
-        with overrides.inside(self, "get"):
-            value: V = await self.get(key, MISSING)
-        return overrides.found(value, key)
 
     def __setitem__(self, key: K, value: V) -> NoReturn:
         raise TypeError("an async store does not support item assignment; use await store.set(key, value)")

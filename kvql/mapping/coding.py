@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextvars import ContextVar
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -22,10 +21,6 @@ _PROTOCOL: Final = 5
 """Fixed, so that programs on all supported Pythons can share a store."""
 _ANY_KEYS: Final = "open the store with any_keys=True"
 _OBJECTS: Final = "open the store with type= set to the class of its values, or with pickle=True to store any object"
-
-
-is_reading_result: Final = ContextVar("kvql_reading_result", default=False)
-"""True while ``memoize`` reads through the ``get`` method of a subclass, which can't be given a ``Place``."""
 
 
 class Outdated(Exception):

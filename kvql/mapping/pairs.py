@@ -2,9 +2,6 @@
 """The operations of a namespace as a dict. The subclasses decide on which connection they run.
 
 The statements report a missing key by an empty result, because an error would abort an open transaction.
-
-Applications subclass these classes and choose their own private names. Every new attribute must therefore be
-name-mangled, or begin with ``_kvql_`` if another class uses it.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ import os
 import threading
 import weakref
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, MutableMapping, ValuesView
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from datetime import timedelta
 from operator import attrgetter
 from types import TracebackType
@@ -25,12 +25,10 @@ from kvql.compiler import Given
 from kvql.dbapi import Attempts, Connection
 from kvql.hosts import greenlets, signals
 from kvql.language.names import in_quotes
-from kvql.mapping import overrides
 from kvql.mapping.backend import Backend
 from kvql.mapping.coding import coding_for
 from kvql.mapping.options import OpenOptions, ValueOptions, take_value_limit, warn_of_no_effect, warn_of_unused
-from kvql.mapping.pairs import PAGE_ROWS as PAGE_ROWS
-from kvql.mapping.pairs import Pairs, catch_up
+from kvql.mapping.pairs import Pairs
 from kvql.mapping.values import MISSING, Coder, K, V, checked_namespace, checked_prefix, unchanged
 from kvql.pool import ConnectionPool
 from kvql.replica.one_state import Listed, Listing, Place, calling_place
@@ -197,12 +195,6 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
 
     For type checkers, ``Store[Order]`` has string keys and ``Order`` values. With ``any_keys``, add the key type, as in
     ``Store[Order, int]``.
-
-    To open your own subclass, pass it a pool and repeat the pool's namespace:
-    ``Mine(kvql.ConnectionPool(target, namespace="shop", autocommit=True), "shop")``. If you override ``get`` or
-    ``delete``, then ``store[key]``, ``setdefault`` and ``del`` call your version, except when you use them inside that
-    method. If you also override ``__getitem__``, it doesn't call your ``get`` automatically. Attribute names that begin
-    with ``_kvql_`` are reserved.
     """
 
     def __init__(
@@ -221,11 +213,6 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         self._set_coding(coding.encoding, any_keys)
         self._set_up(pool, namespace, coding.encode, coding.decode)
         self._create_namespace()
-
-    def __init_subclass__(cls, **options: Any) -> None:
-        super().__init_subclass__(**options)
-        overrides.track(cls, Pairs.get)
-        overrides.track(cls, Pairs.delete)
 
     def __repr__(self) -> str:
         state = ", closed" if self._kvql_backend.is_closed else ""
@@ -423,30 +410,11 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
                 self._kvql_listing.listed = None
             if pair is not None:
                 return self._value_for(text, self._stored_in(pair))
-        cls = type(self)
-        # a subclass that also has its own operator has already changed the key or the value there
-        if cls.get is not Pairs.get and cls.__getitem__ is Store.__getitem__ and overrides.applies(self, Pairs.get):
-            return self._get_by_override(key)
         text = self._stored_key(key)
         stored = self._stored(text)
         if stored is MISSING:
             raise KeyError(key)
         return self._value_for(text, stored) if self._value_encoding else self._decode(stored)
-
-    def _get_by_override(self, key: K) -> V:
-        with overrides.inside(self, "get"):
-            value: V = self.get(key, MISSING)
-        return overrides.found(value, key)
-
-    def setdefault(self, key: K, default: Any = None) -> V:
-        cls = type(self)
-        if cls.get is not Pairs.get and cls.setdefault is Store.setdefault and overrides.applies(self, Pairs.get):
-            # with a connection, ``get`` does not read the replica, which may have a key that no longer exists
-            with self._kvql_backend.connection(writes=False) as connection, suppress(KeyError):
-                catch_up(connection)
-                if (value := self._get_by_override(key)) is not None:  # None may be the override's own default
-                    return value
-        return super().setdefault(key, default)
 
     def _stored(self, key: str) -> Any:
         if self._is_plain and (rows := self._kvql_backend.read_directly(key)) is not None:
@@ -488,25 +456,8 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         self.set(key, value)
 
     def __delitem__(self, key: K) -> None:
-        if type(self).delete is Pairs.delete:
-            existed = self.delete(key)
-        elif overrides.applies(self, Pairs.delete):
-            existed = self._delete_by_override(key)
-        else:
-            existed = Pairs.delete(self, key)
-        if not existed:
+        if not self.delete(key):
             raise KeyError(key)
-
-    def _delete_by_override(self, key: Any) -> bool:
-        cls = type(self)
-        if cls.__delitem__ is not Store.__delitem__ and overrides.is_built_on_del(cls.delete):
-            return Pairs.delete(self, key)  # the subclass's operator would run twice, and might change the key again
-        # a subclass that is older than our ``delete`` need not return whether the key existed
-        self._call(catch_up, writes=False)
-        existed = (self._any_keys or isinstance(key, str)) and Pairs.contains(self, key)
-        with overrides.inside(self, "delete"):
-            answer: object = self.delete(key)
-        return bool(answer) or (existed and answer is not False)
 
     # ── many pairs ────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -692,8 +643,7 @@ class _Prefixed(Mapping[Any, Any]):
         return self.store._keys(self.prefix)
 
     def __len__(self) -> int:
-        # a subclass that is older than our ``count`` may use this name for something else
-        return self.store.count(prefix=self.prefix) if self.prefix else len(self.store)
+        return self.store.count(prefix=self.prefix)
 
 
 class _Items(ItemsView[Any, Any]):

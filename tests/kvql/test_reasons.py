@@ -2,7 +2,6 @@
 
 import copy
 import pickle
-from dataclasses import dataclass
 
 import pytest
 from kvql_server.frontends.grpc.status import status_of
@@ -64,31 +63,3 @@ def test_an_error_keeps_even_an_unknown_reason():
     in_status = codec.error_in_status(status_of(error).metadata)
     for kept in (pickled(error), codec.decode_error(codec.encode_error(error)), in_status):
         assert (kept.reason, kept.facts["subject"]) == ("from_a_newer_server", "a")
-
-
-@pytest.mark.parametrize("name", ["reason", "column", "line"])
-def test_a_subclass_can_set_its_own_attribute(name):
-    class Mine(kvql.DataError):
-        def __init__(self, message):
-            setattr(self, name, ["mine"])
-            super().__init__(message)
-
-    error = Mine("bad cell")
-    assert getattr(error, name) == getattr(copy.copy(error), name) == ["mine"]
-    assert str(error) == "ERROR XX000: bad cell"
-    assert codec.encode_error(error).reason == ""
-
-
-def test_a_subclass_can_get_its_reason_from_a_mixin_or_a_field():
-    class Explained:
-        reason = property(lambda _: "mine")
-
-    class Mixed(kvql.Error, Explained):
-        pass
-
-    @dataclass
-    class WithFields(kvql.Error):
-        reason: str
-        status: int
-
-    assert Mixed("message").reason == WithFields("mine", 404).reason == "mine"

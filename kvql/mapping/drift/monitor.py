@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.language.names import in_quotes, listed
-from kvql.mapping.coding import Holder, Outdated, Place, is_reading_result
+from kvql.mapping.coding import Holder, Outdated, Place
 from kvql.mapping.defaults import dump_with_defaults
 from kvql.mapping.drift import statements
 from kvql.mapping.drift.changes import Change, changes_in, confirmed, renames_in
@@ -55,7 +55,7 @@ class DriftMonitor:
 
     def check(self, stored: Json, value: Any, key: str) -> None:
         """Warn if the document that gave ``value`` has other fields. For a memoized result, raise ``Outdated``."""
-        is_result = self._place.holder is Holder.RESULT or is_reading_result.get()
+        is_result = self._place.holder is Holder.RESULT
         ignored = self._harmless if is_result else self._harmless | self._reported
         document = stored.load()
         found = list(mismatches(document, self._layout))

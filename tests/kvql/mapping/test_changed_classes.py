@@ -306,16 +306,10 @@ async def test_asyncio(target):
         assert 'UPDATE "mail" SET job.' in doubts_of(lambda: job.value)[0]
 
 
-class CountingCache(kvql.Cache):
-    def get(self, key, default=None):
-        return super().get(key, default)
-
-
-@pytest.mark.parametrize("cache_class", [kvql.Cache, CountingCache])
-def test_a_memoized_result_with_other_fields_is_a_miss(tmp_path, cache_class):
+def test_a_memoized_result_with_other_fields_is_a_miss(tmp_path):
     calls = []
     for cls, result in [(OLD, OLD(1, "a")), (NEW, NEW(1, "b")), (NEW, NEW(1, "b"))]:
-        with cache_class(tmp_path, type=cls) as cache, warnings.catch_warnings():
+        with kvql.Cache(tmp_path, type=cls) as cache, warnings.catch_warnings():
             warnings.simplefilter("error", kvql.DoubtWarning)
             warnings.simplefilter("ignore", kvql.CacheWarning)  # the named function has captured other data
             assert cache.memoize(name="f")(lambda result=result: calls.append(1) or result)() == result

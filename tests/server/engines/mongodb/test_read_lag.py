@@ -296,14 +296,10 @@ def test_one_caller_computes(servers):
 
 
 def test_a_dict_never_decides_about_a_write_from_a_stale_read(servers):
-    class Overriding(kvql.Store):
-        def get(self, key, default=None):
-            return super().get(key, default)
-
-    pool = kvql.ConnectionPool(url(servers[1:], "deciding"), autocommit=True, **login(servers))
-    with servers[0].connect("deciding") as other, Overriding(pool, "deciding") as subclass:
+    opened = kvql.open(url(servers[1:], "deciding"), **login(servers))
+    with servers[0].connect("deciding") as other, opened:
         other.execute("ALTER NAMESPACE deciding SET (max_read_lag = '1m')")
-        for number, store in enumerate([subclass, subclass.open("deciding")] * 10):
+        for number, store in enumerate([opened, opened.open("deciding")] * 10):
             store["k"] = "old"
             assert store["k"] == "old"
             other.execute("DELETE k")
