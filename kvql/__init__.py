@@ -68,11 +68,9 @@ Shared packages::
 
 from __future__ import annotations
 
-import sys as _sys
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.support import imports as _imports
-from kvql.support import moved as _moved
 
 if TYPE_CHECKING:
     from kvql import aio as aio
@@ -111,8 +109,6 @@ else:
     apilevel, threadsafety, paramstyle = "2.0", 1, "qmark"  # as in ``kvql.dbapi``, which is slow to import
 
 __version__: Final = "0.10.0"
-
-_sys.meta_path.append(_moved.MovedModules())
 
 _HOME: Final = {
     name: module
@@ -155,8 +151,6 @@ __all__.remove("grammar")  # nor import Lark
 def _load_attribute(name: str) -> Any:
     if name in ("aio", "ast"):
         return _imports.load(f"kvql.{name}")
-    if moved := _moved.NEW_NAMES.get(f"kvql.{name}"):
-        return _imports.load(moved)
     home = _HOME.get(name)
     if home is None:
         raise AttributeError(f"module 'kvql' has no attribute {name!r}")

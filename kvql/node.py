@@ -226,3 +226,8 @@ def found(node: Any, kind: type[_T]) -> list[_T]:
         elif isinstance(one, Node):
             waiting += [value for name in one._fields if (value := getattr(one, name))]
     return [one for one in waiting if isinstance(one, kind)]
+
+
+def _rebuild(cls: type[_T], values: tuple[Any, ...], hidden_fields: dict[str, Any]) -> _T:
+    """Create a node from a pickle of release 0.1 or 0.2, which refers to this function by name."""
+    return cls(*values, **hidden_fields)

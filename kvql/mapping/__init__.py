@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> object:
-        """Find the names that programs and pickles know from the time when ``store`` was this module."""
-        if name not in ("Store", "open", "PAGE_ROWS", "_unchanged", "_Prefixed", "_Items", "_Values"):
+        """Find the names that pickles from releases up to 0.6 look for in this module."""
+        if name not in ("Store", "open", "_unchanged", "_Prefixed", "_Items", "_Values"):
             raise AttributeError(f"module 'kvql.mapping' has no attribute {name!r}")
         return getattr(load("kvql.mapping.store"), name)

@@ -1,7 +1,6 @@
 """Small utilities for the client, the shell and the server. Each module can be read on its own.
 
-- For imports, ``imports`` loads modules by name, ``moved`` keeps the old paths of moved modules working, and
-  ``packages`` tells the user how to install a missing package.
+- For imports, ``imports`` loads modules by name, and ``packages`` tells the user how to install a missing package.
 - For fast start-up, ``patterns`` compiles regular expressions on first use, and ``records`` has a cheaper
   ``NamedTuple``.
 - For text that users see, ``redaction`` removes passwords, ``visible`` escapes control characters, and ``warning``

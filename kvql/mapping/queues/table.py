@@ -47,5 +47,4 @@ class JobTable(Generic[B]):
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Let queues and jobs be sent to other processes, where the copy of the store has its own backend."""
-        # the timeout is passed as state instead of an argument, so that 0.8.0 can load the pickle too
-        return JobTable, (self.store, self.name, self.coding), {"timeout_s": self.timeout_s}
+        return JobTable, (self.store, self.name, self.coding, self.timeout_s)
