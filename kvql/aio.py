@@ -25,7 +25,7 @@ from kvql._async import AsyncCursor as Cursor
 from kvql._async.connection import SESSION
 from kvql._async.watch import AsyncWatch
 from kvql.client.events import Event
-from kvql.client.lane import TransactionState, deadline_ms, ends_transaction
+from kvql.client.lane import deadline_ms, ends_transaction
 from kvql.client.opening import (
     access_of,
     check_folder_options,
@@ -233,11 +233,6 @@ class Transaction(AsyncConnection):
         self._ending = False
         """Whether COMMIT or ROLLBACK has been sent. A later statement would run outside the transaction, so it is
         refused."""
-
-    @property
-    def state(self) -> TransactionState:
-        """An alias for ``transaction_state``."""
-        return self.transaction_state
 
     def use(self, namespace: str) -> None:
         """Change the namespace for the next statements of this transaction."""

@@ -49,7 +49,6 @@ def connect(
     namespace: str | None = None,
     insecure: bool = False,
     timeout: float = 10.0,
-    share: bool = False,
     files: str | os.PathLike[str] | None = None,
     read_only: bool = False,
     sync: str = "always",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import time
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any
@@ -11,7 +10,6 @@ import msgspec
 
 from kvql import errors
 from kvql.protocol.codec import with_checksum
-from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import from_micros
 
@@ -23,57 +21,16 @@ MEMBER_WIDTH = 9
 """The number of columns that only WATCH MEMBERS OF has. The last one takes the place of the key in a position."""
 
 
-class _Fields(NamedTuple):
-    store: str
-    since: int
-    revision: int
-    key: str = ""
-    initial: bool = False
-
-
 class Position(str):
-    """A string that marks how far a watch has read. Save it, and pass it as ``after`` to resume the watch.
-
-    For compatibility with the named tuple that it replaced, it also has the attributes ``store``, ``since``,
-    ``revision``, ``key`` and ``initial``. You can create one with
-    ``Position(store, since, revision, key="", initial=False)``.
-    """
+    """A string that marks how far a watch has read. Save it, and pass it as ``after`` to resume the watch."""
 
     __slots__ = ()
-    _fields = _Fields._fields
 
-    def __new__(cls, *values: Any, **named: Any) -> Position:
-        # programs for the tuple restore a saved position as ``Position(*saved)``, which now passes its characters
-        if values and not named and all(isinstance(value, str) for value in values):
-            return super().__new__(cls, "".join(values))
-        store, since, revision, key, initial = _Fields(*values, **named)
-        content = msgspec.msgpack.encode((store, since, revision, initial, key, ""))
-        return super().__new__(cls, with_checksum(content.hex()))
-
-    def _read(self) -> tuple[_Fields, str]:
-        """Return the fields, and the namespace if the server has made the position. Raise 22023 if it is damaged."""
-        text = self.rpartition(".")[0]
-        try:
-            if with_checksum(text) != self:
-                raise ValueError
-            last, last_key, content = text.split(".")[:3] if "." in text else ("", "", text)
-            store, since, revision, initial, key, namespace, *_ = msgspec.msgpack.decode(bytes.fromhex(content))
-            if last:
-                revision, key = int(last), bytes.fromhex(last_key).decode()
-        except (ValueError, TypeError, msgspec.MsgspecError):
-            raise errors.error(errors.INVALID, "invalid watch position") from None
-        return _Fields(store, since, revision, key, initial), namespace
-
-    def __getattr__(self, name: str) -> Any:
-        if name not in self._fields:
-            raise AttributeError(f"'Position' object has no attribute {name!r}")
-        return getattr(self._read()[0], name)
-
-    def _asdict(self) -> dict[str, Any]:
-        return self._read()[0]._asdict()
-
-    def _replace(self, **changed: Any) -> Position:
-        return Position(**self._asdict() | changed)
+    def __new__(cls, text: str, *pickled: Any) -> Position:
+        if pickled:  # 0.1.0 pickled a position as five fields, starting with the store's ID
+            since, revision, key, initial = pickled
+            text = with_checksum(msgspec.msgpack.encode((text, since, revision, initial, key)).hex())
+        return super().__new__(cls, text)
 
 
 def resume(request: pb.Request, after: str) -> None:
@@ -82,12 +39,6 @@ def resume(request: pb.Request, after: str) -> None:
         raise errors.InterfaceError(
             f"a position must be str, not {type(after).__name__}", sqlstate=errors.INVALID, hint="pass watch.position"
         )
-    with contextlib.suppress(errors.Error):  # the server judges a position that this release cannot read
-        fields, namespace = Position(after)._read()
-        if not namespace:
-            watch = request.watch
-            watch.store, watch.since, watch.from_revision, watch.after_key, watch.initial = fields
-            return
     request.resume = after
 
 

@@ -303,7 +303,7 @@ class Lane:
     async def recover(self) -> None:
         """Roll back what a failed transaction left open."""
         transaction, self._transaction = self._transaction, None
-        if transaction is not None and transaction.state != "none" and not self._connection.closed:
+        if transaction is not None and transaction.transaction_state != "none" and not self._connection.closed:
             await transaction.rollback()
 
     async def close(self) -> None:

@@ -73,7 +73,7 @@ async def test_a_block_in_a_transaction_is_a_savepoint(target: dict[str, Any]) -
                     assert same is tx
                     await tx.execute("PUT b 1")
                     await tx.execute("PUT a 2")
-            assert tx.state == "open"
+            assert tx.transaction_state == "open"
             async with tx.transaction():
                 await tx.execute("PUT c 1")
                 with pytest.raises(kvql.InternalError, match="a statement in it failed"):
@@ -88,7 +88,7 @@ async def test_a_block_in_a_transaction_is_a_savepoint(target: dict[str, Any]) -
             await tx.execute("SAVEPOINT mine")
             await tx.execute("PUT f 1")
             await tx.execute("ROLLBACK TO mine")
-            assert tx.state == "open"
+            assert tx.transaction_state == "open"
         assert (await con.execute("SHOW KEYS")).rows == [("a",), ("c",)]
         for text in ("SAVEPOINT s", "ROLLBACK TO s", "RELEASE s"):
             with pytest.raises(kvql.NotSupportedError):

@@ -210,7 +210,7 @@ async def test_attempts_are_repeated(auto: kvql.aio.Connection) -> None:
 
 async def test_a_transaction_is_a_separate_connection(auto: kvql.aio.Connection) -> None:
     async with auto.transaction() as tx:
-        assert tx.state == "open"
+        assert tx.transaction_state == "open"
         async with tx.cursor() as cur:
             await cur.executemany("PUT ? ?", [("a", 1), ("b", 2)])
             assert cur.rowcount == 2

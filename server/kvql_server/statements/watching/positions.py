@@ -75,7 +75,7 @@ def resume(command: pb.WatchCommand, position: str, namespace: str) -> View | No
             "invalid watch position",
             hint="pass the position exactly as it was returned, or start again with WATCH … WITH INITIAL",
         ) from None
-    if progress.namespace != namespace:
+    if progress.namespace not in (namespace, ""):  # the positions that 0.1.0 saved have no namespace
         raise errors.error(
             errors.INVALID, f"the position belongs to a watch on namespace {progress.namespace}, not {namespace}"
         )
