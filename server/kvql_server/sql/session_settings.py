@@ -35,10 +35,6 @@ _PATH_MAX: Final = 100
 _UNITS: Final = {"d": 86_400_000, "h": 3_600_000, "min": 60_000, "s": 1_000, "ms": 1, "": 1}
 _ORDERS: Final = {"MDY": "MDY", "US": "MDY", "NONEUROPEAN": "MDY", "DMY": "DMY", "EURO": "DMY", "EUROPEAN": "DMY"}
 _TYPES: Final = ("bool", "integer", "real", "enum", "string")
-_LENIENT: Final = ("maintenance_work_mem", "max_parallel_workers_per_gather", "random_page_cost", "work_mem")
-"""The settings for tuning that released programs may set to any text. An invalid value gets only a warning."""
-_THRESHOLDS: Final = "pg_trgm."
-"""The start of further settings that released programs may set to any text. An invalid value fails where it is used."""
 Reader = Callable[[str], str]
 
 
@@ -67,10 +63,7 @@ class Setting(NamedTuple):
         """Return a value as ``pg_settings`` shows it."""
         if self.unit is None:
             return value
-        try:
-            return str(setting_values.count_of(self.unit, value))
-        except ValueError:  # the setting is one of ``_LENIENT``
-            return value
+        return str(setting_values.count_of(self.unit, value))
 
     @property
     def type(self) -> str:
@@ -282,20 +275,6 @@ class SessionSettings:
             hint = f"an administrator can raise the limit: {statement}"
             self.warnings[Notice(message, hint, sqlstate=errors.WARNING)] = None
 
-    def _spelt(self, key: str, text: str) -> str:
-        """Return a new value in its usual spelling."""
-        setting = SETTINGS.get(key) or Setting(key, "", str)
-        try:
-            return _read(setting, text)
-        except errors.Error:
-            if key not in _LENIENT and not key.startswith(_THRESHOLDS):
-                raise
-        reason = "because the parameter has no effect" if key in _LENIENT else "but operators that use it will fail"
-        message = f'invalid value for parameter "{key}"; it was accepted anyway, {reason}'
-        hint = f"PostgreSQL would reject this value; use a value such as '{setting.default}'"
-        self.warnings[Notice(message, hint, sqlstate=errors.WARNING)] = None
-        return text
-
     def set(self, name: str, text: str | None, *, is_local: bool = False) -> str:
         """Change a value, or reset it if ``text`` is None, and return it. Programs may invent names with a dot."""
         key = name.lower()
@@ -307,7 +286,8 @@ class SessionSettings:
         if len(key) + len(text or "") > _LENGTH_MAX or is_full:
             message = f"custom settings are limited to {_COUNT_MAX} per session and {_LENGTH_MAX:,} characters each"
             raise errors.error(errors.LIMIT, message)
-        value = self.first.get(key, "") if text is None else self._spelt(key, text)
+        setting = SETTINGS.get(key) or Setting(key, "", str)
+        value = self.first.get(key, "") if text is None else _read(setting, text)
         if key == "datestyle" and (text or "").upper() == "ISO":  # the order stays
             value = self.values[key]
         if key in ("transaction_isolation", "default_transaction_isolation") and not self.follows_isolation:

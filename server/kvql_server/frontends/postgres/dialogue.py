@@ -143,15 +143,9 @@ class Dialogue:
         statement, rules = session.statement(bind.statement), session.rules
         if not bind.portal and "" in session.portals:
             session.close_portal("")  # it is replaced even if the new statement fails, or needs no portal
-        try:
-            arguments = (
-                statement.arguments(bind, rules) if work is None else await work.aside(statement.arguments, bind, rules)
-            )
-        except errors.Error:
-            if work is not None or (other := await statement.with_lengths(session, bind)) is None:
-                raise
-            statement = other
-            arguments = statement.arguments(bind, rules)
+        arguments = (
+            statement.arguments(bind, rules) if work is None else await work.aside(statement.arguments, bind, rules)
+        )
         if statement is not self._fresh:
             await statement.check_columns(session)
         if work or bind.portal or not await self._at_once(statement, arguments, bind.result_formats):

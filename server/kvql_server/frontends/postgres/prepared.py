@@ -296,28 +296,6 @@ class Prepared:
         pairs = zip(self._decoders[1], bind.values, strict=True)
         return [None if data is None else decode(data) for decode, data in pairs]
 
-    async def with_lengths(self, session: Session, bind: wire.Bind) -> Prepared | None:
-        """Return the statement for arguments that have an interval where OVERLAPS was described with a time, or None.
-
-        PostgreSQL refuses such arguments, but released programs may send them."""
-        if len(bind.values) != len(self.parameters) or "overlaps" not in self.text.lower():
-            return None
-        given = [*self.parameters]
-        formats = wire.each_format(bind.formats, len(bind.values))
-        for at, (data, is_binary) in enumerate(zip(bind.values, formats, strict=True)):
-            is_declared = at < len(self._given) and self._given[at] is not None
-            if data is None or is_binary or is_declared or given[at].category != "D":
-                continue
-            if not _spells(given[at], data, session.rules) and _spells(_INTERVAL, data, session.rules):
-                given[at] = _INTERVAL
-        if given == [*self.parameters]:
-            return None
-        try:
-            other = await Prepared(self.text, self._written, given).described(session)
-        except Error:  # the parameter stands in another place, which needs a time
-            return None
-        return other if _as_sent(other.columns or ()) == _as_sent(self.columns or ()) else None
-
     def compiled(self, session: Session, arguments: Sequence[Any]) -> TextStatement:
         assert self.node is not None
         parameters = Parameters(arguments, python=False)
@@ -385,15 +363,6 @@ class Prepared:
         return made
 
 
-def _spells(sql: SqlType, data: bytes, rules: Rules) -> bool:
-    try:
-        values.decoder(sql, False, rules)(data)
-    except Error:
-        return False
-    return True
-
-
-_INTERVAL: Final = named("interval")
 _MARKS: Final = re.compile(r"[$?]")
 _YEAR_LAST: Final = re.compile(r'[{"\s]*\d\d?[-/. ]\d\d?[-/. ]\d{2,4}(?![.\d])')
 

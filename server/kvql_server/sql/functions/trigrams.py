@@ -18,9 +18,7 @@ from kvql.language.dialects import POSTGRES
 from kvql.language.functions import Volatility
 from kvql.values import Json
 from kvql.values.sql_types import named
-from kvql.values.texts import shorten
 from kvql_server.request.context import Call
-from kvql_server.sql import setting_values
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.functions import Help, define
@@ -204,17 +202,9 @@ def _define_distance(name: str, sign: str, measure: _Measure, text: str) -> None
 
 
 @lru_cache(maxsize=16)
-def _threshold(setting: str, text: str) -> float:
-    try:
-        return float(setting_values.fraction(text))
-    except ValueError:
-        message = f'invalid value for parameter "{setting}": {shorten(text)}'
-        raise errors.error(errors.INVALID, message, hint="set it to a number from 0 to 1") from None
-
-
 def _define_test(name: str, sign: str, measure: _Measure, setting: str, text: str) -> None:
     def passes(call: Call, one: str, other: str) -> bool:
-        return _rounded(measure(one, other)) >= _threshold(setting, settings_of(call).values[setting])
+        return _rounded(measure(one, other)) >= float(settings_of(call).values[setting])
 
     define(
         name,
@@ -293,13 +283,11 @@ _define_for_words(
 
 
 def show_limit(call: Call) -> float:
-    return float(_real(_threshold(_THRESHOLD, settings_of(call).values[_THRESHOLD])))
+    return float(_real(float(settings_of(call).values[_THRESHOLD])))
 
 
 def set_limit(call: Call, limit: float) -> float:
-    text = repr(_real(limit))
-    _threshold(_THRESHOLD, text)  # unlike SET, it refuses an invalid value
-    set_config(call, _THRESHOLD, text, False)
+    set_config(call, _THRESHOLD, repr(_real(limit)), False)
     return show_limit(call)
 
 

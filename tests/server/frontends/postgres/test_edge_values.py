@@ -99,8 +99,8 @@ def test_round_takes_a_parameter_as_a_float(con):
         ("ARRAY[[%s, %s], [3, 4]]", [1, "2"], "{{1,2},{3,4}}"),
         ("(date '2024-03-01', date '2024-03-05') OVERLAPS (%s, %s)", ["2024-02-01", "2024-02-03 00:00:00"], "false"),
         ("(time '10:00', time '12:00') OVERLAPS (%s, %s)", ["09:00", "09:30"], "false"),
-        ("(date '2024-03-01', %s) OVERLAPS (date '2024-03-02', %s)", ["2 days", "2024-03-05"], "true"),
-        ("(%s, %s) OVERLAPS (%s, %s)", ["2024-03-01", "1 day", "2024-03-02", "1 hour"], "false"),
+        ("(date '2024-03-01', %s::interval) OVERLAPS (date '2024-03-02', %s)", ["2 days", "2024-03-05"], "true"),
+        ("(%s, %s) OVERLAPS (%s, %s)", ["2024-03-01", "2024-03-02", "2024-03-02", "2024-03-03"], "false"),
         ("array_replace(%s, %s, 2.0)", ["{1.0,3}", "1"], "{2.0,3}"),
         ("1 = ANY (array_cat(%s, %s))", ["{1}", "{2}"], "true"),
         ("%s @@ %s", ['{"a": 1}', "$.a == 1"], "true"),
@@ -127,9 +127,9 @@ def test_in_takes_the_json_of_a_subquery_as_a_field(con):
     assert firsts(con, text) == [2]
 
 
-def test_a_parameter_beside_overlaps_still_needs_a_time(con):
+def test_an_untyped_parameter_of_overlaps_must_be_a_time(con):
     with fails("22007", "1 day"):
-        con.execute("SELECT now() > %s AND (now(), now()) OVERLAPS (now(), now())", ["1 day"])
+        con.execute("SELECT (now(), %s) OVERLAPS (now(), now())", ["1 day"])
 
 
 def test_any_is_refused_after_other_operators(con):
@@ -143,11 +143,10 @@ def test_a_negative_count_has_its_own_code(con, clause, code):
         con.execute(f"SELECT 1 {clause} -1")
 
 
-def test_an_invalid_threshold_fails_where_it_is_used(con):
-    con.execute("SET pg_trgm.similarity_threshold = 2")
+def test_an_invalid_threshold_is_refused(con):
     with fails("22023", "similarity_threshold"):
-        con.execute("SELECT similarity_op('a', 'a')")
-    con.execute("RESET pg_trgm.similarity_threshold")
+        con.execute("SET pg_trgm.similarity_threshold = 2")
+    assert firsts(con, "SELECT similarity_op('a', 'a')") == [True]
 
 
 def test_an_array_made_of_quoted_constants_takes_the_type_of_its_place(con):

@@ -110,20 +110,12 @@ def test_settings_follow_transactions(con):
 @pytest.mark.parametrize(
     "name", ["work_mem", "maintenance_work_mem", "random_page_cost", "max_parallel_workers_per_gather"]
 )
-def test_some_settings_for_tuning_only_warn_of_an_invalid_value(con, name):
-    told = []
-
-    def tell(notice):
-        told.append((notice.severity, name in notice.message_primary))
-
-    con.add_notice_handler(tell)
-    con.execute(f"SET {name} = 2048")
-    assert told == []
-    con.execute(f"SET {name} = 'lots'")
-    con.remove_notice_handler(tell)
-    assert told == [("WARNING", True)]
-    assert firsts(con, f"SHOW {name}") == ["lots"]
-    assert firsts(con, f"SELECT setting FROM pg_settings WHERE name = '{name}'") == ["lots"]
+def test_settings_for_tuning_refuse_an_invalid_value(con, name):
+    con.execute(f"SET {name} = 1024")
+    before = firsts(con, f"SHOW {name}")
+    with pytest.raises(psycopg.errors.InvalidParameterValue, match=name):
+        con.execute(f"SET {name} = 'lots'")
+    assert firsts(con, f"SHOW {name}") == before
     con.execute(f"RESET {name}")
 
 
