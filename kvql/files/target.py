@@ -16,8 +16,6 @@ from kvql.files.description import Description
 from kvql.files.host import Session
 from kvql.files.pages import Findings
 from kvql.language.dialects import KVQL
-from kvql.language.full_names import full_name
-from kvql.language.generated_names import sequence_name
 from kvql.language.names import TABLE_NAME, likely_meant, listed, sql_table
 from kvql.node import found
 from kvql.values import display
@@ -80,13 +78,10 @@ class Target:
 
     @cached_property
     def own_sequences(self) -> set[str]:
-        """The names that mean a sequence of this table, including aliases such as ``orders_id_seq``."""
+        """The names of the sequences that belong to this table."""
         if self.definition is not None:
             self.prepare([])  # the file's word isn't enough, because a sequence is renamed if its name is taken
-        owned = reading.read(self._session, self.name).owned_sequences if self.exists else {}
-        aliases = {sequence_name(self.name, column) for column in owned.values()}
-        listed = self._session.run("SELECT schemaname, sequencename FROM pg_sequences").rows
-        return owned.keys() | (aliases - {full_name(*row) for row in listed})
+        return set(reading.read(self._session, self.name).owned_sequences) if self.exists else set()
 
     def plan(self, definition: Definition | None) -> None:
         """Choose the definition for a namespace that does not exist yet."""

@@ -1,7 +1,10 @@
-"""Let ``table_column_seq`` stand for a column's own sequence, whatever that is really called.
+"""Keep the meaning of stored views that read a column's sequence as ``table_column_seq``.
 
-A sequence keeps its name when its table is renamed. Release 0.7 gave it the usual name again in each copy or import,
-so scripts rely on that name. PostgreSQL has no such alias, so it doesn't apply under PostgreSQL's rules.
+A sequence keeps its name when its table is renamed, but releases 0.8 to 0.10 also accepted the name that the renamed
+table would give it. A view stores names as they were written, so this alias still works where a view can read a
+sequence: after FROM, and in ``currval``. Defaults don't need it, because they store the real name.
+
+PostgreSQL has no such alias, so it doesn't apply under PostgreSQL's rules.
 """
 
 from __future__ import annotations

@@ -19,7 +19,6 @@ from kvql_server.engines.base import Compacted
 from kvql_server.model import validation
 from kvql_server.model.permitted_key_ranges import Keys
 from kvql_server.request.context import SUBQUERIES_MAX, Call
-from kvql_server.request.sequence_aliases import real_name
 from kvql_server.sql import system_catalog
 from kvql_server.sql.planning import table_opening
 from kvql_server.sql.planning.table_opening import queries_of, sources_of
@@ -167,7 +166,7 @@ async def _decide_sequence(
 ) -> tuple[bool | None, str]:
     """Return whether the user may read or change a sequence, and the reason. Without its name, this may be unknown."""
     catalog = call.access.catalog
-    sequence = None if name is None else await catalog.sequence(transaction, await real_name(transaction, call, name))
+    sequence = None if name is None else await catalog.sequence(transaction, name)
     if subject.is_admin and (name is None or sequence is not None):
         return True, f"{subject.name} is an administrator"
     if name is None:

@@ -1,4 +1,4 @@
-"""Scripts can use the sequences of an imported table as they did in 0.7.0."""
+"""A sequence keeps its name when its table is renamed, exported and imported."""
 
 import pytest
 
@@ -21,19 +21,29 @@ def append_setval(tmp_path, sequence):
         file.write(f"INSERT (id, n) VALUES (setval({sequence}, 50), 2);\n")
 
 
-def test_the_usual_name_stands_for_the_sequence_of_a_column(con):
-    con.executescript("IMPORT FROM 'b.kvql' INTO b; INSERT INTO b (n) VALUES (2)")
-    assert con.execute("SELECT currval('b_id_seq')").fetchall() == [(2,)]
-    con.execute("ALTER SEQUENCE b_id_seq RESTART WITH 10")
-    assert con.execute("SELECT nextval('b_id_seq'), nextval('a_id_seq')").fetchall() == [(10, 11)]
-    assert con.execute("SELECT last_value FROM b_id_seq").fetchall() == [(11,)]
-    con.execute("CREATE SEQUENCE b_id_seq")
-    assert con.execute("SELECT nextval('b_id_seq')").fetchall() == [(1,)]
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT nextval('b_id_seq')",
+        "SELECT setval('b_id_seq', 5)",
+        "ALTER SEQUENCE b_id_seq RESTART WITH 10",
+        "CREATE TABLE c (id int DEFAULT nextval('b_id_seq'))",
+    ],
+)
+def test_only_the_real_name_changes_a_sequence(con, statement):
+    con.execute("IMPORT FROM 'b.kvql' INTO b")
     with pytest.raises(kvql.ProgrammingError, match="does not exist"):
-        con.execute("SELECT nextval('b_n_seq')")
+        con.execute(statement)
+    con.execute(statement.replace("b_id_seq", "a_id_seq"))
 
 
-@pytest.mark.parametrize("sequence", ["'a_id_seq'", "'b_id_seq'", "pg_get_serial_sequence('b', 'id')"])
+def test_a_view_that_names_the_sequence_after_its_table_keeps_its_meaning(con):
+    con.executescript("IMPORT FROM 'b.kvql' INTO b; INSERT INTO b (n) VALUES (2)")
+    con.execute("CREATE VIEW v AS SELECT last_value, currval('b_id_seq') AS taken FROM b_id_seq")
+    assert con.execute("SELECT * FROM v").fetchall() == [(2, 2)]
+
+
+@pytest.mark.parametrize("sequence", ["'a_id_seq'", "pg_get_serial_sequence('b', 'id')"])
 def test_a_row_can_set_the_sequence_of_its_own_table(con, tmp_path, sequence):
     append_setval(tmp_path, sequence)
     con.execute("IMPORT FROM 'b.kvql' INTO b")
