@@ -2,7 +2,8 @@
 
 The line is a comment, so the export runs as a script in any namespace. Its content is JSON, so no name can end the
 comment or become a statement. The member ``parts`` has the server's statements. The other members have the texts of
-DESCRIBE, so that releases up to 0.7 can import the file too. Their own exports have only those members.
+DESCRIBE, which the importer needs to read the rows. Exports from releases up to 0.7 have no ``parts``, so their
+definitions are rebuilt from those texts.
 """
 
 from __future__ import annotations
@@ -18,7 +19,6 @@ from kvql.files.definitions.steps import DIALECTS
 from kvql.files.description import Description
 from kvql.language.dialects import KVQL
 from kvql.language.full_names import written_name
-from kvql.language.generated_names import valid_index_names
 from kvql.language.names import in_quotes
 from kvql.language.namespace_options import CARRIED_OPTIONS
 from kvql.node import found
@@ -31,38 +31,22 @@ def write(shown: Shown) -> tuple[str, list[str]]:
     """Return the line, which is empty if the namespace needs none, and the parts that it leaves out."""
     definition = shown.definition()
     left_out = list(definition.left_out)
-    members = _described(definition)
+    description = definition.description
+    table = {name: texts for name in (*_OF_TABLE, "keyed") if (texts := getattr(description, name))}
+    members: dict[str, Any] = {
+        "options": description.options,
+        "fields": description.fields,
+        "indexes": description.indexes,
+        "table": table,
+    }
     parts = [part for part in shown.parts if part.title not in left_out]
     if definition.view is not None:
         left_out.append("the query of the materialized view")
         parts[:1] = [Part("table", KVQL.name, f"CREATE TABLE {in_quotes(definition.name)}")] if parts else []
-    if definition.columns or definition.indexes or definition.comments or "declared" in members:
+    if description.fields or description.indexes or description.declared or table or definition.comments:
         members["parts"] = [[part.rules, part.statement] for part in parts]
-        members["script"] = older.supplements(shown.script)
     members = {name: member for name, member in members.items() if member}
     return f"{_START}{json.dumps(members)}\n" if members else "", left_out
-
-
-def _described(definition: Definition) -> dict[str, Any]:
-    """Return the members that releases up to 0.7 read. They refuse a file with a part that they can't parse."""
-    description = definition.description
-    names = valid_index_names(description.indexes)
-    indexes = {names[old]: text for old, text in description.indexes.items() if names[old] in definition.indexes}
-    titles = {f"index {old}": f"index {new}" for old, new in names.items()}
-    declared = {titles.get(title, title): text for title, text in description.declared.items()}
-    usual = {f"index {name}": (KVQL.name, text) for name, text in indexes.items()}
-    table: dict[str, Any] = {"table": definition.name if description.has_rules else ""}
-    table |= {name: getattr(description, name) for name in (*_OF_TABLE, "keyed")}
-    table["constraints"] = {name: text for name, text in table["constraints"].items() if name in definition.constraints}
-    members = {
-        "options": description.options,
-        "fields": description.fields,
-        "indexes": indexes,
-        "table": {name: member for name, member in table.items() if member},
-        "declared": {title: text for title, text in declared.items() if text != usual.get(title)},
-        "enums": description.enums,
-    }
-    return {name: member for name, member in members.items() if member}
 
 
 def read(start: str) -> Definition | None:

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import kvql
-from kvql.files.definitions import creation, header, reading
+from kvql.files.definitions import creation, reading
 from kvql.files.description import Description
 
 ORDERS = """
@@ -141,32 +141,36 @@ def from_older_server(*script):
     return reading.Shown("s.t", description, [], list(script))
 
 
-def test_an_export_from_an_older_server_has_no_public_option():
-    line, left_out = header.write(
-        from_older_server("CREATE TABLE s.t (n int) WITH (public = TRUE);", "COMMENT ON INDEX s.by_n IS 'kept';")
-    )
-    assert left_out == ["option public"]
-    assert "public" not in line
-    assert "kept" in line
-
-
 def test_an_older_server_gets_the_comment_on_an_index_in_a_form_that_it_knows():
     wanted = from_older_server("COMMENT ON INDEX s.by_n IS 'kept';").definition()
     [step] = creation.comment_steps(wanted, from_older_server().definition()).values()
     assert kvql.unparse(step.statement) == "COMMENT ON INDEX s.by_n IS 'kept'"
 
 
-def test_released_clients_find_the_definition_in_an_export(load):
-    """They ignore the member ``parts``, so what they read is also what their own exports contain."""
+def test_an_export_from_release_0_7_keeps_its_definition(load):
+    members = {
+        "options": {"keys": "text"},
+        "fields": {"id": "bigint NOT NULL DEFAULT nextval('order_no')", "n": "int NOT NULL", "boss": "bigint"},
+        "indexes": {"by_boss": "(boss)"},
+        "table": {
+            "table": "orders",
+            "constraints": {
+                "orders_pkey": "PRIMARY KEY (id)",
+                "orders_boss_fkey": "FOREIGN KEY (boss) REFERENCES orders (id)",
+            },
+            "generated": {"id": "SERIAL", "n": "GENERATED ALWAYS AS IDENTITY"},
+            "sequences": {"id": "order_no START WITH 500 RESTART WITH 501", "n": "line_no RESTART WITH 2"},
+            "keyed": True,
+        },
+    }
     con = load.con
     con.executescript(ORDERS)
     wanted = [text for text in shown(con, "orders") if not text.startswith("COMMENT")]
-    first, _, rest = (load.folder / "a.kvql").read_text().partition("\n")
-    members = json.loads(first.partition(": ")[2])
-    del members["parts"]
-    (load.folder / "a.kvql").write_text(f"-- kvql namespace: {json.dumps(members)}\n{rest}")
+    row = 'UPSERT 000000000500 {"id": 500, "n": 1};'
+    (load.folder / "a.kvql").write_text(f"-- kvql namespace: {json.dumps(members)}\n{row}\n")
     con.executescript("DROP TABLE orders; IMPORT FROM 'a.kvql' INTO orders")
     assert shown(con, "orders") == wanted
+    assert con.execute("INSERT INTO orders DEFAULT VALUES RETURNING id, n").fetchall() == [(501, 2)]
 
 
 @pytest.mark.long
