@@ -204,13 +204,13 @@ class Arguments:
 def parse(words: Sequence[str]) -> Arguments:
     """Parse the command line. Raise ``Misuse`` if it is invalid, and ``SystemExit`` after --help and --version."""
     first = words[0] if words else ""
-    if first not in SUBCOMMANDS or _means_folder(first, words):
+    if first not in SUBCOMMANDS:
         if (options := _parse_key_command(words)) is not None:
             return options
         options = _shell().read(words, Arguments())
         name = options.target
         # after an option, the name of a store is no misplaced subcommand: kvql --read-only copy
-        if name in SUBCOMMANDS and not (_means_folder(name, words) or os.path.isfile(os.path.join(name, "MANIFEST"))):
+        if name in SUBCOMMANDS and not os.path.isfile(os.path.join(name, "MANIFEST")):
             raise Misuse(
                 f"'{options.target}' is a subcommand and must come first; for a folder, use ./{options.target}"
             )
@@ -229,7 +229,7 @@ def _parse_key_command(words: Sequence[str]) -> Arguments | None:
     if not rest or (unknown and unknown[0].startswith("-")):
         return None
     if rest[0].lower() not in KEY_COMMANDS or os.path.exists(rest[0]) or options.create:
-        options.target = rest.pop(0)  # ``kvql keys`` still opens a folder with that name
+        options.target = rest.pop(0)  # an existing folder may be called ``keys``
     if not rest or rest[0].lower() not in KEY_COMMANDS:
         return None
     options.key_command = name = rest[0].lower()
@@ -246,17 +246,6 @@ def _parse_key_command(words: Sequence[str]) -> Arguments | None:
     if options.ttl is not None and value_at is None:
         raise Misuse("--ttl only applies to put and upsert")
     return options
-
-
-def _means_folder(name: str, words: Sequence[str]) -> bool:
-    """Return whether ``name`` is the target of the shell, as it was before there was a subcommand of this name."""
-    exists = os.path.isdir(name) or (name == "schema" and os.path.exists(name))
-    if name not in ("ui", "migrate", "lsp", "schema") or not (exists or "--create" in words):
-        return False
-    try:
-        return {"-h", "--help"}.isdisjoint(words) and _shell().parse_args(list(words), Arguments()).target == name
-    except Misuse:
-        return False
 
 
 def format_named(name: str) -> Format:
@@ -562,7 +551,7 @@ def _lsp() -> _Parser:
     parser = _Parser("kvql lsp", "Run a language server (LSP) on standard input and output.")
     add = parser.add_argument
     add("--store", dest="target", metavar="TARGET", help="also check and complete names from this store")
-    add("--stdio", action="store_true", help="start the server even if there is a folder called lsp")
+    add("--stdio", action="store_true", help="use standard input and output, which is the default")
     _numbered(parser)
     _connection(parser)
     return parser

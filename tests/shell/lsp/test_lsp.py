@@ -130,8 +130,8 @@ def test_a_session(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_a_store_called_lsp(kvql: Kvql, tmp_path: Path) -> None:
-    assert kvql("lsp", "--create", "-c", "CREATE TABLE t (amount int); INSERT INTO t VALUES (4711)").returncode == 0
-    assert kvql("lsp", input="SELECT amount FROM t").stdout == "amount\n4711\n"
+    assert kvql("./lsp", "--create", "-c", "CREATE TABLE t (amount int); INSERT INTO t VALUES (4711)").returncode == 0
+    assert kvql("./lsp", input="SELECT amount FROM t").stdout == "amount\n4711\n"
 
     async def work(editor: Editor) -> None:
         editor.open("SELECT am FROM t")

@@ -139,10 +139,10 @@ def test_another_program_is_faster(has_records: bool, monkeypatch: pytest.Monkey
 
 
 def test_a_store_in_a_folder_of_this_name(capsys: Any) -> None:
-    assert main(["migrate", "--create", "-c", "PUT a 5"]) == 0
+    assert main(["./migrate", "--create", "-c", "PUT a 5"]) == 0
     assert main(["migrate", "db", "./migrate"]) == 0
     capsys.readouterr()
-    assert main(["migrate", "--no-header", "-c", "SELECT value + (SELECT step FROM log)"]) == 0
+    assert main(["./migrate", "--no-header", "-c", "SELECT value + (SELECT step FROM log)"]) == 0
     assert capsys.readouterr().out == "6\n"
 
 

@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from kvql_shell import arguments, exits
 from kvql_shell.main import main
 from kvql_shell.script_format.script import reformat
 
@@ -196,9 +197,13 @@ def test_the_schema_is_the_baseline_of_an_existing_store(capsys):
         assert [con.execute("SELECT nextval('s.lone')").fetchone() for _ in range(2)] == [(5,), (7,)]
 
 
-def test_a_store_called_schema(capsys):
-    assert main(["schema", "--create", "-c", "PUT a 5"]) == main(["schema", "--no-header", "-c", "GET a"]) == 0
+@pytest.mark.parametrize("name", ["migrate", "schema", "ui", "lsp"])
+def test_a_folder_never_hides_a_subcommand(capsys, name):
+    assert main([f"./{name}", "--create", "-c", "PUT a 5"]) == main([f"./{name}", "--no-header", "-c", "GET a"]) == 0
     assert capsys.readouterr().out.endswith("a\t5\n")
+    assert main([name, "-c", "GET a"]) == exits.USAGE
+    with suppress(arguments.Misuse):  # the subcommand may need an argument
+        assert arguments.parse([name]).command == name
 
 
 def test_python(server):

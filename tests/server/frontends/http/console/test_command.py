@@ -76,14 +76,3 @@ def test_a_file_as_the_target(tmp_path):
         assert next(watch)["value"] == {"name": "apple", "n": 2}
         watch.close()
     assert (tmp_path / "fruit.csv").read_text() == "name,n\napple,1\n"
-
-
-def test_a_folder_named_ui_still_opens(tmp_path):
-    def shell(*arguments):
-        done = subprocess.run([BIN / "kvql", *arguments], cwd=tmp_path, input="GET a", capture_output=True, text=True)
-        return done.stdout + done.stderr
-
-    shell("ui", "--create", "-c", "PUT a 4711")
-    assert "4711" in shell("ui") and "4711" in shell("ui", "-c", "GET a") and "4711" in shell("-c", "GET a", "ui")
-    assert "file nothing.csv does not exist" in shell("ui", "nothing.csv")
-    assert "kvql ui" in shell("ui", "--help")
