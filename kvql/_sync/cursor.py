@@ -98,8 +98,8 @@ class Cursor:
         After DRY RUN, these are the changes that the statement would make. After ``executemany``, they are the totals.
         Pairs that you aren't allowed to read aren't counted.
 
-        The tuple is empty after IMPORT, until you have read all of a large result, and if the server is too old to
-        report changes. It can also be empty for short writes that were sent in one batch.
+        The tuple is empty after IMPORT, and until you have read all of a large result. It can also be empty for short
+        writes that were sent in one batch.
         """
         return self._changes if self._result is None else self._result.changes
 

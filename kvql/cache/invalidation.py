@@ -156,12 +156,7 @@ def _delete_older(
 def _revisions_reached(cache: Cache[Any, Any], times: Mapping[str, datetime]) -> dict[str, int]:
     """Return for each key a revision that the store had certainly reached by its time."""
     query = "SELECT revision_reached_by(t::timestamptz) FROM unnest(?) WITH ORDINALITY AS times (t, n) ORDER BY n"
-    try:
-        rows = cache._rows(query, [[one.isoformat() for one in times.values()]], writes=False)
-    except errors.Error as e:
-        if e.sqlstate not in (errors.UNKNOWN_FUNCTION, errors.NOT_SUPPORTED):
-            raise
-        return {}  # the server is older, so its commit times are never ahead
+    rows = cache._rows(query, [[one.isoformat() for one in times.values()]], writes=False)
     return {key: revision for key, (revision,) in zip(times, rows, strict=True)}
 
 

@@ -94,7 +94,7 @@ class Traits:
                 self._add_function(function)
 
     def _add_memoized(self, wrapper: FunctionType) -> None:
-        """Add the texts that 0.6.0 found in its own wrapper."""
+        """Add the texts that 0.6.0 found in its own wrapper, because the keys of stored results depend on them."""
         if wrapper.__code__.co_flags & inspect.CO_COROUTINE:
             self._add_source(_ASIDE)
         self._add_value(vars(wrapper)["__wrapped__"])

@@ -49,7 +49,7 @@ class Block:
     read_only = False
     has_written = False
     is_bypassed = False
-    """Whether another task of the thread has written outside this transaction. In 0.5.0, it was a part of it."""
+    """Whether another task of the thread has written outside this transaction."""
     savepoint: ast.Name | None = None
     is_in_loop = True
     """False for a transaction that began outside an event loop."""

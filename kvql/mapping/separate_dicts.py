@@ -1,7 +1,7 @@
 """Warn of a write through one dict inside the transaction of another dict that was opened separately.
 
 Each call of ``kvql.open`` has its own connections, so such a write is committed even if the transaction rolls back.
-Programs may rely on that, but most expect one transaction to cover the whole store.
+That is sometimes intended, but most programs expect one transaction to cover the whole store.
 """
 
 from __future__ import annotations

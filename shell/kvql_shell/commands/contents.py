@@ -7,7 +7,6 @@ from typing import Final
 
 from kvql import ast
 from kvql.client import Client
-from kvql.errors import Error
 from kvql.files.description import views_of
 from kvql.language.names import VALUE
 from kvql_shell.display.output import Output
@@ -27,10 +26,7 @@ def show(client: Client, output: Output) -> None:
 
 
 def _headings(client: Client) -> tuple[str, ...]:
-    try:
-        kinds = {row[1] for row in client.run(ast.ShowTables()).rows}
-    except Error:  # an older server has no tables
-        return _OF_DOCUMENTS
+    kinds = {row[1] for row in client.run(ast.ShowTables()).rows}
     if "table" not in kinds:
         return _OF_DOCUMENTS
     return _OF_BOTH if "namespace" in kinds else _OF_TABLES

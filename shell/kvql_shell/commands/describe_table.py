@@ -43,7 +43,7 @@ def indexes_query(name: ast.Name | None) -> str:
 
 
 class Description:
-    """The rows of DESCRIBE. Older servers have fewer kinds of them."""
+    """The rows of DESCRIBE."""
 
     def __init__(self, name: str, rows: Sequence[Row]) -> None:
         self._name = name

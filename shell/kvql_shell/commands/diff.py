@@ -109,9 +109,9 @@ def _members(client: Client, namespace: ast.Name, then: ast.AsOf, now: ast.AsOf,
             client.run(ast.ShowDiff(ast.DiffState(namespace, then), ast.DiffState(namespace, now), pattern)).rows
         )
     except Error as e:
-        if e.sqlstate not in (errors.NOT_SUPPORTED, errors.LIMIT):
+        if e.sqlstate != errors.LIMIT:
             raise
-        return [("UPDATE", key, None, f"members not compared: {e.message}")]  # an older server, or a huge list
+        return [("UPDATE", key, None, f"members not compared: {e.message}")]  # the collection is too large
     return [(change, f"{key} {path or ''}".rstrip(), old, new) for change, _, _, path, old, new in rows]
 
 

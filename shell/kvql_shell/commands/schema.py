@@ -17,7 +17,7 @@ from kvql.files import schemas
 from kvql.files.definitions.steps import DIALECTS, only
 from kvql.language.dialects import KVQL, Dialect
 from kvql.language.full_names import PUBLIC, full_name, is_temporary, schema_of
-from kvql.language.generated_names import sequence_name, valid_index_names
+from kvql.language.generated_names import sequence_name
 from kvql.node import changed, found
 from kvql.printer import unparse
 from kvql.result import Notice
@@ -54,9 +54,10 @@ def schema(client: Client, name: ast.Name | None, *, without: str = "") -> tuple
     notices: list[Notice] = []
     for one in names:
         result = client.run(_exact_script(one.text) if name is None and client.dialect is KVQL else ast.ShowCreate(one))
-        # the ordinary statement, and an older server, return only the text
-        group = [_parsed(row[-1], DIALECTS[row[0]] if len(row) > 1 else client.dialect) for row in result.rows]
-        groups[one.text] = _with_valid_index_names(group, one.text)
+        # the ordinary statement returns only the text
+        groups[one.text] = [
+            _parsed(row[-1], DIALECTS[row[0]] if len(row) > 1 else client.dialect) for row in result.rows
+        ]
         notices += result.notices
     first: _Group = []
     if name is None:
@@ -112,7 +113,7 @@ def _lone_sequences(client: Client, groups: Mapping[str, _Group]) -> _Group:
     """Return the statements for the sequences that no table creates."""
     try:
         rows = list(client.run(_SEQUENCES).rows)
-    except (errors.ProgrammingError, errors.DataError, errors.NotSupportedError):  # a server without a catalog
+    except (errors.ProgrammingError, errors.DataError, errors.NotSupportedError):  # a foreign store has no catalog
         return []
     created = {one.name.text for group in groups.values() for one in found(_trees(group), ast.CreateSequence)}
     statements = []
@@ -159,21 +160,6 @@ def _index_of(comment: ast.Statement | None, table: str) -> str | None:
         return None
     home = schema_of(table)
     return comment.name.text if home == PUBLIC else comment.name.text.removeprefix(f"{home}.")
-
-
-def _with_valid_index_names(group: _Group, table: str) -> _Group:
-    """Rename the indexes that a server up to release 0.7 prints with names that CREATE INDEX refuses."""
-    valid = valid_index_names([one.name.text for one in found(_trees(group), ast.CreateIndex) if one.name])
-    statements = []
-    for statement in group:
-        tree = statement.tree
-        name = tree.name.text if isinstance(tree, ast.CreateIndex) and tree.name else _index_of(tree, table)
-        if name is None or valid.get(name, name) == name:
-            statements.append(statement)
-        else:
-            new = valid[name] if isinstance(tree, ast.CreateIndex) else full_name(schema_of(table), valid[name])
-            statements.append(_printed(changed(tree, name=ast.Name(new))))
-    return statements
 
 
 def _repeated_index_names(groups: Mapping[str, _Group]) -> set[tuple[str, str]]:

@@ -70,8 +70,8 @@ class ServerNames:
         self._thread: ThreadPoolExecutor | None = None
 
     def namespaces(self) -> list[str]:
-        """Return the namespaces and views that the user may read. Older servers lack SHOW TABLES."""
-        return _first_column(self._tables()) or self._get(("", ""), ast.ShowNamespaces())
+        """Return the namespaces and views that the user may read."""
+        return _first_column(self._tables())
 
     def kind(self, name: str) -> str:
         """Return ``table``, ``view`` or ``namespace``."""

@@ -55,7 +55,7 @@ def reformat(chunks: Iterator[str], path: str = "") -> tuple[str, str]:
 
 def _may_misalign(text: str, parsed: Parsed, formatted: str) -> bool:
     """Return whether formatting changes or moves a statement that may have JSON of several lines. Other statements keep
-    their author's JSON, so a file that an earlier release has formatted stays as it is."""
+    their author's JSON layout."""
     if "\n" not in parsed.text or not any(bracket in parsed.text for bracket in "[{"):
         return False
     start = parsed.span.start

@@ -257,18 +257,11 @@ class _Commits(NamedTuple):
 
 
 def _commits_to_undo(client: Client, condition: ast.Expression, parameters: dict[str, Any]) -> _Commits | None:
-    """Leave out the commits that are already undone. A server before 0.9 lacks ``undone()``, and undoes them again."""
-    remaining = ast.And((condition, ast.Not(ast.Call("undone"))))
-    return _commits_where(client, remaining, parameters) or _commits_where(client, condition, parameters)
-
-
-def _commits_where(client: Client, condition: ast.Expression, parameters: dict[str, Any]) -> _Commits | None:
-    """Summarize the commits that satisfy a condition. Return None if they can't be listed."""
+    """Summarize the commits that match a condition and aren't already undone. Return None if they can't be listed."""
     origins = Counter[tuple[str | None, str | None]]()
     first = last = 0
-    listing = ast.ShowHistory(where=condition, verbose=True)
-    # the undo reports its own errors, and an older server has no origins
-    with suppress(Error), outside(client) as other:
+    listing = ast.ShowHistory(where=ast.And((condition, ast.Not(ast.Call("undone")))), verbose=True)
+    with suppress(Error), outside(client) as other:  # the undo reports its own errors
         for revision, _, user, _, _, _, application, *_ in other.run(listing, parameters or None).rows:
             origins[user, application] += 1
             first = revision  # the newest commit comes first
@@ -432,7 +425,7 @@ def _noun(client: Client, name: str) -> str:
         with outside(client) as other:
             columns = naming_columns(other, name)
     except Error as e:
-        # only the open transaction sees a table that it has created; an older server has no SHOW CREATE TABLE
+        # only the open transaction sees a table that it has created
         is_own = e.sqlstate == NO_SUCH_NAMESPACE and client.transaction_state == "open"
         columns = naming_columns(client, name) if is_own else []
     return "row" if columns else "pair"

@@ -30,7 +30,7 @@ def naming_in(client: Client, own: str) -> Naming:
             # the user's connection is still reading rows, and its transaction must not depend on the definition
             with client.sibling() as other:
                 return naming_columns(other, table or own)
-        except Error:  # the table is temporary or not committed, or the server is too old
+        except Error:  # the table is temporary or not committed, or it is in a foreign store
             return []
 
     return naming

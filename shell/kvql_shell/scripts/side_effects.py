@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from kvql.client import Client
 
 _OF_DRY_RUN: Final = ("0A", "53", "54")
-"""The classes of errors that the statement itself may not have: a limit that BATCHES avoids, or an older server."""
+"""The classes of errors that may affect only the trial: an unsupported statement, or a limit that BATCHES avoids."""
 _ACTIONS: Final = ("CASCADE", "SET NULL", "SET DEFAULT")
 
 
@@ -58,9 +58,7 @@ def why_final(client: Client, table: str, pairs: int) -> str | None:
 def tried(client: Client, write: Any, source: str, parameters: dict[str, Any]) -> Changes | None:
     """Return the changes that DRY RUN counts, or None if it cannot count them. Raise the errors of the statement."""
     result = dry_run(client, write, source, parameters)
-    if result is None or (result.row_count and not result.changes):  # an older server sends no counts
-        return None
-    return result.changes
+    return None if result is None else result.changes
 
 
 def check_update(client: Client, update: ast.Update, source: str, parameters: dict[str, Any]) -> None:

@@ -15,7 +15,7 @@ export function changesOf(results) {
   return [...tables.values()];
 }
 
-/** Returns the number of pairs that results have changed. An older server reports only a row count. */
+/** Returns the number of pairs that results have changed. Some results have only a row count. */
 export function pairsIn(results) {
   const counts = ({ changes, row_count }) =>
     changes?.flatMap((one) => KINDS.map((kind) => one[kind])) ?? Math.max(0, row_count);

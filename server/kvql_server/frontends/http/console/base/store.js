@@ -83,7 +83,7 @@ class Store extends EventTarget {
 
   async read() {
     const found = await rows("SHOW NAMESPACES");
-    const tables = await rows("SHOW TABLES").catch(() => []); // an older server has none
+    const tables = await rows("SHOW TABLES");
     const kinds = new Map(tables);
     this.namespaces = found.map(([name, , count]) => ({
       name,

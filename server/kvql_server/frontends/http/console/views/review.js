@@ -16,7 +16,7 @@ const PAGE = 20;
 const BUDGETS = `SELECT usename, can_login, max_unreviewed_rows, unreviewed_rows, unreviewed_commits,
   oldest_revision, newest_revision, extract(epoch FROM oldest_age)
 FROM pg_catalog.pg_user_budgets ORDER BY usename`;
-/** The errors from servers that have no budgets: Redis, and KVQL before 0.9.0. */
+/** The errors from a foreign store such as Redis, which has no budgets. */
 const UNSUPPORTED = ["0A000", "3F000", "42P01"];
 const CHANGES_CANCEL_OUT = "changes_cancel_out";
 

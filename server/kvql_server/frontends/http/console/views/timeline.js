@@ -81,8 +81,6 @@ walkByArrows(commits, "button");
 let key = "";
 /** The conditions that were chosen in a commit, by their kind: each has a `label` and a `condition`. */
 const chosenInCommit = new Map();
-/** False for a server before 0.5.0, which `kvql ui` may have opened. */
-let hasOrigins = true;
 
 export function showTimeline() {
   return showOf(table.value);
@@ -120,7 +118,7 @@ async function suggestUsers() {
 
 /** Returns the conditions of the filter, without those for the namespace and the key. */
 function conditions() {
-  const searched = `lower(concat_ws(' ', ${SEARCHED}${hasOrigins ? ", application, session, system_user" : ""}))`;
+  const searched = `lower(concat_ws(' ', ${SEARCHED}, application, session, system_user))`;
   const words = search.value.toWellFormed().split(/\s+/).filter(Boolean);
   const time = (clock) => `TIMESTAMP '${new Date(`${day.value}T${clock}`).toISOString()}'`;
   return [
@@ -140,15 +138,8 @@ async function find(most, before, signal) {
   if (key) all.push(`key IN (${[...keys].map((one) => literal(one)).join(", ")})`);
   if (before) all.push(`revision < ${before}`);
   const of = table.value && `OF ${quoted(table.value)}`;
-  const text = `SHOW HISTORY ${hasOrigins ? "VERBOSE" : ""} ${of} WHERE ${all.join(" AND ")} LIMIT ${most}`;
-  try {
-    return (await query(text, { signal, most }))[0].rows;
-  } catch (error) {
-    // an older server doesn't support VERBOSE
-    if (!hasOrigins || error.sqlstate !== "0A000") throw error;
-    hasOrigins = false;
-    return find(most, before, signal);
-  }
+  const text = `SHOW HISTORY VERBOSE ${of} WHERE ${all.join(" AND ")} LIMIT ${most}`;
+  return (await query(text, { signal, most }))[0].rows;
 }
 
 function narrow(what, label, condition) {
@@ -193,7 +184,7 @@ async function load({ before, waitMs = 0 } = {}) {
   try {
     const found = (await find(PAGE, before, signal)).map(commitOf);
     const isFiltered = key || table.value || kind.selectedIndex || conditions().length > 1;
-    if (!before) undoAll.hidden = !(hasOrigins && isFiltered && found.length > 1);
+    if (!before) undoAll.hidden = !(isFiltered && found.length > 1);
     const items = found.map(listed);
     if (before) commits.lastChild.replaceWith(...items);
     else showFirst(items.length ? items : el("li.empty", "No commits were found."));
@@ -306,7 +297,6 @@ async function rowsOf(name, counts, revision, signal) {
   if (!Object.keys(COLOURS).some((one) => one in counts)) return null;
   const isFirst = ["created", "replaced"].includes(counts.definition);
   const aside = (ofKey) =>
-    hasOrigins &&
     el("button", { "aria-label": `Commits for ${ofKey}`, onclick: () => showCommitsOf(name, ofKey) }, "Commits");
   const { items, more, error } = await compare(name, revision - 1, revision, { signal, isFirst, aside });
   return error ? message(error) : el("ol.changes", items, more > 0 && el("li.muted", `and ${number(more)} more`));
