@@ -79,9 +79,7 @@ if TYPE_CHECKING:
     from kvql.dbapi import *  # noqa: F403 - the names in ``_HOME``
     from kvql.errors import CacheWarning as CacheWarning
     from kvql.errors import DoubtWarning as DoubtWarning
-    from kvql.errors import MetadataWarning as MetadataWarning
     from kvql.errors import ReplicaWarning as ReplicaWarning
-    from kvql.errors import ResultWarning as ResultWarning
     from kvql.errors import RollbackWarning as RollbackWarning
     from kvql.errors import SlipWarning as SlipWarning
     from kvql.errors import TransactionWarning as TransactionWarning
@@ -118,7 +116,7 @@ _HOME: Final = {
         "kvql.dbapi": "connect Connection Cursor Binary Date Time Timestamp DateFromTicks TimeFromTicks "
         "TimestampFromTicks STRING BINARY NUMBER DATETIME ROWID Watch Event Position",
         "kvql.errors": "Warning Error InterfaceError DatabaseError DataError OperationalError IntegrityError "
-        "InternalError ProgrammingError NotSupportedError KeyNotFound MetadataWarning ResultWarning SlipWarning "
+        "InternalError ProgrammingError NotSupportedError KeyNotFound SlipWarning "
         "CacheWarning DoubtWarning ReplicaWarning RollbackWarning TransactionWarning",
         "kvql.mapping.queues.batches": "JobBatch",
         "kvql.mapping.queues.jobs": "Queue Job",

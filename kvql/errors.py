@@ -230,40 +230,22 @@ class Warning(Exception):
     """The class for important messages to the user that are not errors. PEP 249 requires it."""
 
 
-class ResultWarning(Warning, UserWarning):
-    """A statement succeeded, but its result may be wrong.
+class DoubtWarning(Warning, UserWarning):
+    """An operation succeeded, but its result may not be what you intended.
 
-    For example, rows of a file were rejected or left out because of a guess, values of another type were skipped, or a
-    name looks misspelled.
+    For example, rows of a file were rejected, a name looks misspelled, or KVQL can't prove that an undo was complete.
     """
 
-
-class MetadataWarning(ResultWarning):
-    """A statement read a field such as ``version`` that no row has, and probably meant ``key.version``.
-
-    If you do mean the field, use ``value.version``.
-    """
+    severity = "NOTICE"
+    """``WARNING`` if the statement's notice has that severity, which would stop a script under ``--strict``."""
 
 
 class SlipWarning(Warning, UserWarning):
-    """A statement on documents ran as written, but contains a likely mistake. The hint suggests a correction.
-
-    ``-W error`` doesn't turn this warning into an exception. Only a filter that names this class does.
-    """
-
-
-class DoubtWarning(Warning, UserWarning):
-    """A result may be right, but KVQL can't prove it.
-
-    ``-W error`` doesn't turn this warning into an exception. Only a filter that names this class does.
-    """
+    """A statement on documents ran as written, but contains a likely mistake. The hint suggests a correction."""
 
 
 class TransactionWarning(Warning, RuntimeWarning):
-    """A finished block's writes were discarded, a rollback came too late, or a block can't do what you asked.
-
-    ``-W error`` doesn't turn this warning into an exception. Only a filter that names this class does.
-    """
+    """A finished block's writes were discarded, a rollback came too late, or a block can't do what you asked."""
 
 
 class RollbackWarning(TransactionWarning):

@@ -14,14 +14,18 @@ CHECKED = (CacheWarning, DoubtWarning, TransactionWarning)
 would make tests flaky, so pytest only lists them."""
 
 
+def _repeats_a_notice(warning):
+    """Return whether a warning repeats a notice of severity WARNING. Many tests cause these, and check the notice."""
+    return isinstance(warning, DoubtWarning) and warning.severity == "WARNING"
+
+
 @pytest.fixture(autouse=True)
 def _fail_on_unexpected_warnings(request):
-    if request.node.get_closest_marker("long"):
+    with warnings.catch_warnings(record=True) as recorded:
         yield
-        return
-    with warnings.catch_warnings(record=True) as caught:
-        yield
+    caught = [one for one in recorded if not _repeats_a_notice(one.message)]
     for one in caught:
         warnings.showwarning(one.message, one.category, one.filename, one.lineno)
-    if unexpected := [one.message for one in caught if one.category in CHECKED]:
+    unexpected = [one.message for one in caught if one.category in CHECKED]
+    if unexpected and not request.node.get_closest_marker("long"):
         pytest.fail(f"unexpected {unexpected[0]!r}; if it is intended, use pytest.warns", pytrace=False)

@@ -31,6 +31,7 @@ from kvql.errors import (
     Warning,
 )
 from kvql.result import Result
+from kvql.support.warning import emit
 from kvql.values import Json
 
 if TYPE_CHECKING:
@@ -257,7 +258,7 @@ class AsyncConnection:
             # DRY RUN, which changes nothing: without the right to read, it fails with 42501.
             await self.execute(_TRY, [key], timeout=timeout)
             return default
-        warn(result.notices, None)
+        warn(result.notices)
         for row in rows:
             return row[-1].to_python() if type(row[-1]) is Json else row[-1]
         return default
@@ -481,8 +482,6 @@ class AsyncConnection:
         """Roll back the open transaction, if there is one."""
         self._check_open()
         if self.transaction_state == "none" and self._isolation_level is None:
-            from kvql.support.warning import emit
-
             emit(errors.TransactionWarning(_NOTHING_TO_UNDO))
         await self._roll_back_open(timeout)
 

@@ -45,7 +45,6 @@ class AsyncCursor:
         self._before = 0
         """Number of rows of the result that came before the rows in ``_rows``."""
         self._stream: AsyncRows | None = None
-        self._statement: str | ast.Statement | None = None
         """The statement of a large result, whose notices arrive after the last row."""
         self._warned = 0
         """The number of its notices that came before the first row."""
@@ -111,7 +110,7 @@ class AsyncCursor:
     def notices(self) -> list[Notice]:
         """The statement's notices, each with a ``message``, a ``hint`` and a ``severity``.
 
-        A severity of WARNING means that the result may be wrong. Such a notice is also emitted as a ``ResultWarning``.
+        A severity of WARNING means that the result may be wrong. Such a notice is also emitted as a ``DoubtWarning``.
         """
         return [] if self._result is None else self._result.notices
 
@@ -165,12 +164,12 @@ class AsyncCursor:
         if type(rows) is list:
             self._rows = self._converted(rows)
         elif isinstance(rows, AsyncRows):
-            self._stream, self._statement = rows, statement
+            self._stream = rows
             # end a cycle of references, so that the statement stops as soon as nobody uses the cursor
             result.rows = ()
             self._warned = len(result.notices)
         if result.notices:
-            warn(result.notices, statement)
+            warn(result.notices)
 
     def _converted(self, rows: list[Row]) -> list[Row]:
         if not self.connection._client.declared_types:
@@ -206,7 +205,7 @@ class AsyncCursor:
         if tally.notices:
             notices = list(dict.fromkeys(tally.notices))
             self._result = Result(row_count=tally.row_count, changes=tally.changes, notices=notices)
-            warn(notices, statement)
+            warn(notices)
         return self
 
     async def executescript(
@@ -346,7 +345,7 @@ class AsyncCursor:
             self._before += len(self._rows)
             self._rows, self._index = self._converted(rows), 0
         else:
-            warn(self.notices[self._warned :], self._statement)
+            warn(self.notices[self._warned :])
         return bool(rows)
 
     def __aiter__(self) -> AsyncCursor:
@@ -390,8 +389,8 @@ class AsyncCursor:
         await self.close()
 
 
-def warn(notices: list[Notice], statement: str | ast.Statement | None) -> None:
+def warn(notices: list[Notice]) -> None:
     if notices:
         from kvql.client import result_warnings
 
-        result_warnings.warn(notices, statement)
+        result_warnings.warn(notices)

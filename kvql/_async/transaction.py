@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.protocol.repeating import IS_REPEAT, TAKES_TURN
+from kvql.support.warning import emit
 
 if TYPE_CHECKING:
     from kvql._async.connection import AsyncConnection
@@ -102,10 +103,10 @@ class AsyncAttempts(Generic[C]):
                 self._connection, self._savepoint = await self._begin(self._statement)
             finally:
                 mark.reset(token)
+            if self._left > 0 or self._is_repeat:
+                self._note_retries(self._connection)  # its warning may raise, so the outer block's state must be intact
             self._outer_undoings = None if self._savepoint is None else self._connection._undoings
             self._connection._undoings = []
-            if self._left > 0 or self._is_repeat:
-                self._note_retries(self._connection)
         except (Exception, KeyboardInterrupt):  # sync: except BaseException:
             await self._abandon()
             raise
@@ -123,7 +124,7 @@ class AsyncAttempts(Generic[C]):
         else:
             can_help = connection._has_retries
         if self._needs_turn and not can_help:
-            _warn_not_repeated()
+            emit(errors.TransactionWarning(_NOT_REPEATED))
 
     async def _abandon(self) -> None:
         """Roll back after the exception of a signal handler. Otherwise later statements would join the transaction."""
@@ -224,19 +225,13 @@ class AsyncAttempts(Generic[C]):
             if not self._looped and failure.sqlstate == errors.CONFLICT:
                 failure.hint = "retry the transaction: async for attempt in con.transaction(retries=5)"
                 if self._needs_turn and self._connection is not None and self._connection._client.is_local:
-                    _warn_not_repeated()  # the block has lost the turn
+                    emit(errors.TransactionWarning(_NOT_REPEATED))  # the block has lost the turn
             elif self._looped and self._left > 0:
                 self._left -= 1
                 self._failed = self._is_repeat = True
                 return True
         self._done = True
         return False
-
-
-def _warn_not_repeated() -> None:
-    from kvql.support.warning import advise
-
-    advise(errors.TransactionWarning(_NOT_REPEATED))
 
 
 def _aborted() -> Error:

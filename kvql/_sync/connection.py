@@ -32,6 +32,7 @@ from kvql.errors import (
     Warning,
 )
 from kvql.result import Result
+from kvql.support.warning import emit
 from kvql.values import Json
 
 if TYPE_CHECKING:
@@ -258,7 +259,7 @@ class Connection:
             # DRY RUN, which changes nothing: without the right to read, it fails with 42501.
             self.execute(_TRY, [key], timeout=timeout)
             return default
-        warn(result.notices, None)
+        warn(result.notices)
         for row in rows:
             return row[-1].to_python() if type(row[-1]) is Json else row[-1]
         return default
@@ -480,8 +481,6 @@ class Connection:
         """Roll back the open transaction, if there is one."""
         self._check_open()
         if self.transaction_state == "none" and self._isolation_level is None:
-            from kvql.support.warning import emit
-
             emit(errors.TransactionWarning(_NOTHING_TO_UNDO))
         self._roll_back_open(timeout)
 

@@ -46,7 +46,6 @@ class Cursor:
         self._before = 0
         """Number of rows of the result that came before the rows in ``_rows``."""
         self._stream: Rows | None = None
-        self._statement: str | ast.Statement | None = None
         """The statement of a large result, whose notices arrive after the last row."""
         self._warned = 0
         """The number of its notices that came before the first row."""
@@ -112,7 +111,7 @@ class Cursor:
     def notices(self) -> list[Notice]:
         """The statement's notices, each with a ``message``, a ``hint`` and a ``severity``.
 
-        A severity of WARNING means that the result may be wrong. Such a notice is also emitted as a ``ResultWarning``.
+        A severity of WARNING means that the result may be wrong. Such a notice is also emitted as a ``DoubtWarning``.
         """
         return [] if self._result is None else self._result.notices
 
@@ -166,12 +165,12 @@ class Cursor:
         if type(rows) is list:
             self._rows = self._converted(rows)
         elif isinstance(rows, Rows):
-            self._stream, self._statement = rows, statement
+            self._stream = rows
             # end a cycle of references, so that the statement stops as soon as nobody uses the cursor
             result.rows = ()
             self._warned = len(result.notices)
         if result.notices:
-            warn(result.notices, statement)
+            warn(result.notices)
 
     def _converted(self, rows: list[Row]) -> list[Row]:
         if not self.connection._client.declared_types:
@@ -207,7 +206,7 @@ class Cursor:
         if tally.notices:
             notices = list(dict.fromkeys(tally.notices))
             self._result = Result(row_count=tally.row_count, changes=tally.changes, notices=notices)
-            warn(notices, statement)
+            warn(notices)
         return self
 
     def executescript(
@@ -347,7 +346,7 @@ class Cursor:
             self._before += len(self._rows)
             self._rows, self._index = self._converted(rows), 0
         else:
-            warn(self.notices[self._warned :], self._statement)
+            warn(self.notices[self._warned :])
         return bool(rows)
 
     def __iter__(self) -> Cursor:
@@ -389,8 +388,8 @@ class Cursor:
         self.close()
 
 
-def warn(notices: list[Notice], statement: str | ast.Statement | None) -> None:
+def warn(notices: list[Notice]) -> None:
     if notices:
         from kvql.client import result_warnings
 
-        result_warnings.warn(notices, statement)
+        result_warnings.warn(notices)

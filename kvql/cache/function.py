@@ -19,7 +19,7 @@ from kvql.cache.traits import may_have_data
 from kvql.mapping.coding import Coding, Outdated
 from kvql.mapping.store import Store
 from kvql.mapping.values import MISSING, unchanged
-from kvql.support.warning import advise, emit
+from kvql.support.warning import emit
 from kvql.values import Json
 
 if TYPE_CHECKING:
@@ -194,6 +194,5 @@ class Function:
         with suppress(IndexError):  # another thread has taken the last one
             while self.warnings:
                 subject, message = self.warnings.pop(0)
-                # under ``-W error``, only a result that is not stored stops the program
                 category = errors.DoubtWarning if subject == "capture" else errors.CacheWarning
-                (emit if subject == "refusal" else advise)(category(message))
+                emit(category(message))

@@ -15,7 +15,7 @@ from kvql.language.names import in_quotes
 from kvql.mapping.backend import Backend
 from kvql.mapping.values import MISSING
 from kvql.support.imports import load
-from kvql.support.warning import advise
+from kvql.support.warning import emit
 from kvql.values import literal
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 
@@ -179,4 +179,4 @@ class Namespace:
     def warn(self, reason: str) -> None:
         """Emit the warning for a failure, unless this outage has had one."""
         if message := self.warning_for(reason):
-            advise(errors.CacheWarning(message))
+            emit(errors.CacheWarning(message))

@@ -31,7 +31,7 @@ from kvql.mapping.options import CacheOptions, warn_of_no_effect, warn_of_unused
 from kvql.mapping.store import Store
 from kvql.mapping.values import Coder, K, V, duration, pattern_of
 from kvql.pool import ConnectionPool
-from kvql.support.warning import advise
+from kvql.support.warning import emit
 from kvql.transport.target import MEMORY, parse_target
 from kvql.values.sizes import parse_size
 
@@ -327,4 +327,4 @@ def _warn_of_takeover(namespace: str) -> None:
         f'if you intended this, pass namespace="{namespace}"; otherwise, pass {SEPARATE_NAMESPACE}, '
         f"and stop the eviction with: ALTER NAMESPACE {in_quotes(namespace)} SET (evict = FALSE)"
     )
-    advise(errors.DoubtWarning(f"{message}\nHINT: {hint}"))
+    emit(errors.DoubtWarning(f"{message}\nHINT: {hint}"))

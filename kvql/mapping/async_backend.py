@@ -348,8 +348,13 @@ class _Transaction(AsyncAttempts[AsyncConnection]):
     async def _commit(self, connection: AsyncConnection) -> None:
         earlier = connection.last_revision
         await super()._commit(connection)
-        if connection.last_revision != earlier and not self._block.has_written:
-            self._backend.check_write()  # the block has written with SQL
+        self._has_written_sql = connection.last_revision != earlier and not self._block.has_written
+
+    async def _end_and_report(self, well: bool) -> None:
+        self._has_written_sql = False
+        await super()._end_and_report(well)
+        if self._has_written_sql:  # only now, so that a warning that raises isn't mistaken for a failed commit
+            self._backend.check_write()
 
     async def _close(self, *, well: bool) -> None:
         block = self._block

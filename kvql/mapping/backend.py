@@ -330,6 +330,7 @@ class _Transaction(Attempts[Connection]):
         self._backend = backend
         self._held = held
         self._lend = lend
+        self._has_written_sql = False
         self._blocks = blocks = list[Block]()
 
         def begin(statement: ast.Begin) -> tuple[Connection, ast.Name | None]:
@@ -358,8 +359,7 @@ class _Transaction(Attempts[Connection]):
             self._held.refuse_to_wait(connection)  # after this error, the pool rolls back
         earlier = connection.last_revision
         super()._commit(connection)
-        if connection.last_revision != earlier and not self._blocks[-1].has_written:
-            self._backend.check_write()  # the block has written with SQL
+        self._has_written_sql = connection.last_revision != earlier and not self._blocks[-1].has_written
 
     def _end_savepoint(self, connection: Connection, savepoint: ast.Name, well: bool) -> None:
         if self._blocks[-1].is_open:
@@ -392,4 +392,6 @@ class _Transaction(Attempts[Connection]):
         self._lent.close()
         if kind is not None or repeats:
             self._blocks[-1].report_rollback()
+        elif self._has_written_sql:  # only now, so that a warning that raises isn't mistaken for a failed commit
+            self._backend.check_write()
         return repeats

@@ -17,6 +17,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
+from kvql.support.warning import emit
 
 if TYPE_CHECKING:
     from kvql import ast
@@ -178,9 +179,7 @@ class Held:
 
 
 def warn(message: str, category: type[Warning] = errors.TransactionWarning) -> None:
-    from kvql.support.warning import advise
-
-    advise(category(message))
+    emit(category(message))
 
 
 def undone_error() -> errors.Error:

@@ -9,6 +9,7 @@ from typing import Any, TypedDict
 from kvql import errors
 from kvql.client.opening import ConnectOptions, PoolOptions
 from kvql.mapping.values import Coder
+from kvql.support.warning import emit
 from kvql.transport.target import Target
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 
@@ -54,9 +55,7 @@ def take_value_limit(target: Target, options: dict[str, Any]) -> int | None:
 
 
 def warn_of_no_effect(option: str, reason: str) -> None:
-    from kvql.support.warning import advise
-
-    advise(errors.DoubtWarning(f"{option} has no effect {reason}"))
+    emit(errors.DoubtWarning(f"{option} has no effect {reason}"))
 
 
 def warn_of_unused(target: Target, options: Mapping[str, Any]) -> None:

@@ -43,8 +43,9 @@ from kvql.mapping.values import (
     warn_of_numeric_key,
     with_floats,
 )
-from kvql.result import Notice, WarningNotice
+from kvql.result import Notice
 from kvql.support.imports import load
+from kvql.support.warning import emit
 from kvql.values import Json, to_python
 from kvql.values.json_text import length_of
 from kvql.values.limits import INTEGER_MAX, LARGE_VALUE_BYTES_MAX
@@ -259,11 +260,11 @@ class Pairs(ABC, OfTypes[V, K]):
         Without ``ttl``, the pair gets the namespace's ``default_ttl``, or never expires if there isn't one.
         """
         text = self._stored_key(key)
+        _check_value(text, value, self._encode)
         if ttl is None:
             self._call(self.__write, "UPSERT ? ?", [text, self._encode(value)])
         else:
             self._call(self.__write, "UPSERT ? ? TTL ?", [text, self._encode(value), duration(ttl)])
-        _warn_of_loss(text, value, self._encode)
 
     def __write(self, connection: Connection, statement: str, parameters: list[Any]) -> None:
         """Do the same as ``_fetch_own`` for a statement that returns no rows, and therefore needs no cursor."""
@@ -273,7 +274,7 @@ class Pairs(ABC, OfTypes[V, K]):
             explain(e, parameters, is_encoded=bool(self._value_encoding))
             raise e.without_frames()
         if result.notices:
-            warn(result.notices, statement)
+            warn(result.notices)
 
     def add(self, key: K, value: V, ttl: float | timedelta | None = None) -> bool:
         """Store a pair unless the key exists, and return whether it was stored. Only one caller can get True."""
@@ -368,10 +369,8 @@ class Pairs(ABC, OfTypes[V, K]):
         text = self._stored_key(key)
         rows = self._remove_pair(key, self.__value_column)
         if rows and resembles_summary(to_python(rows[0][0])):
-            from kvql.support.warning import emit
-
             emit(
-                errors.ResultWarning(
+                errors.DoubtWarning(
                     f"pop() deleted the whole collection {shorten(text)}; use pull() to remove one value"
                 )
             )
@@ -419,8 +418,14 @@ class Pairs(ABC, OfTypes[V, K]):
             rows = self._waiting_rows("POP ? WAIT ?", [text, wait])
         else:
             rows = self._value_rows("POP ?", [text])
+        if not rows:
+            return default
         try:
-            return self._value_for(text, rows[0][1], Holder.LIST) if rows else default
+            return self._value_for(text, rows[0][1], Holder.LIST)
+        except errors.DoubtWarning as e:  # a filter has turned it into an exception, so the caller doesn't get the item
+            self._rows("PUSH ? ?", [text, rows[0][1]])
+            e.add_note("the item was moved to the end of its list")
+            raise
         except errors.DataError as e:
             if self._value_encoding:
                 self._rows("PUSH ? ?", [text, rows[0][1]])
@@ -561,14 +566,14 @@ class Pairs(ABC, OfTypes[V, K]):
         from kvql._sync.upserts import upsert_all
 
         if "ttl" in more and not (type(other) is tuple and not other):  # update(ttl=1) can only mean a key
-            from kvql.support.warning import advise
-
             message = 'update() stores a key called "ttl", and sets no time to live'
-            advise(errors.DoubtWarning(f"{message}; to let pairs expire, call set(key, value, ttl=…) for each one"))
+            emit(errors.DoubtWarning(f"{message}; to let pairs expire, call set(key, value, ttl=…) for each one"))
         if isinstance(other, Pairs):
             other = [item for item in other._items()]  # noqa: RUF100, C416 - a call of list cannot await
         pairs = dict(other).items() if hasattr(other, "keys") else other
         given = {self._stored_key(key): value for key, value in [*pairs, *more.items()]}
+        for key, value in given.items():
+            _check_value(key, value, self._encode)
         rows = [(key, self._encode(value)) for key, value in given.items()]
         try:
             self._call(upsert_all, rows)
@@ -577,8 +582,6 @@ class Pairs(ABC, OfTypes[V, K]):
                 e, rows[e.statement] if rows and e.statement is not None else (), is_encoded=bool(self._value_encoding)
             )
             raise
-        for key, value in given.items():
-            _warn_of_loss(key, value, self._encode)
 
     def clear(self) -> None:
         """Remove all pairs in one commit."""
@@ -606,9 +609,7 @@ class Pairs(ABC, OfTypes[V, K]):
         except errors.DataError as e:
             if not self._value_encoding:
                 raise
-            from kvql.support.warning import advise
-
-            advise(errors.DoubtWarning(f"{e.message}; history() returns the raw value instead"))
+            emit(errors.DoubtWarning(f"{e.message}; history() returns the raw value instead"))
             return to_python(stored)
 
     def undo(
@@ -648,10 +649,7 @@ class Pairs(ABC, OfTypes[V, K]):
                 raise ValueError(f"on_conflict must be one of {_ON_CONFLICT}, not {on_conflict!r}")
             statement += f" ON CONFLICT {on_conflict}"
         result = self._call(Connection._run, statement, parameters, None)
-        for notice in result.notices:  # one at a time, so that the worst stays first
-            # the caller has no cursor to read the notices, so an evident doubt is a ResultWarning
-            is_evident = notice.sqlstate == errors.STILL_WRONG
-            warn([WarningNotice(notice.message, notice.hint) if is_evident else notice], None)
+        warn(result.notices)
         return result.row_count
 
     def _newest_revision(self) -> int:
@@ -707,7 +705,7 @@ def _warn_of_absent_fields(notices: Iterable[Notice]) -> None:
     """Explain an empty or unsorted result of ``find``. The objects can have a field that their stored values lack."""
     hint = "SQL cannot see the Python default of a new field, or the contents of a pickled value"
     absent = [one for one in notices if one.reason == Reason.ABSENT_FIELD and one.severity == "NOTICE"]
-    warn([Notice(one.message, hint, errors.DOUBT) for one in absent], None)
+    warn([Notice(one.message, hint, errors.DOUBT) for one in absent])
 
 
 def _create(connection: Connection, statement: str) -> bool:
@@ -768,21 +766,17 @@ def _declared_columns(connection: Connection, quoted_name: str) -> tuple[tuple[s
     return tuple(columns)
 
 
-def _warn_of_loss(key: str, value: object, encoder: object) -> None:
-    """Warn of a tuple, and of the summary of a collection, because a copy of it has no members."""
-    if encoder is unchanged and isinstance(value, tuple):
-        from kvql.support.warning import advise
-
-        advise(
-            errors.DoubtWarning(
-                "a tuple will be read back as a list; to preserve tuples, open the store with type= or pickle=True"
-            )
+def _check_value(key: str, value: object, encoder: object) -> None:
+    """Refuse the summary of a collection, because a copy of it has no members. Warn if a tuple will become a list."""
+    if resembles_summary(value):
+        raise errors.error(
+            errors.WRONG_OBJECT,
+            f"the value for {shorten(key)} is only the summary of a collection, without its members",
+            hint="to copy the members, use INSERT INTO MEMBERS OF or `kvql copy`; to store it anyway, use UPSERT",
         )
-    elif resembles_summary(value):
-        from kvql.support.warning import emit
-
-        message = f"{shorten(key)} now contains only the summary of a collection"
-        emit(errors.ResultWarning(f"{message}; to copy the members, use INSERT INTO MEMBERS OF or `kvql copy`"))
+    if encoder is unchanged and isinstance(value, tuple):
+        message = "a tuple will be read back as a list; to preserve tuples, open the store with type= or pickle=True"
+        emit(errors.DoubtWarning(message))
 
 
 def _not_a_number(key: str) -> errors.Error:

@@ -12,6 +12,7 @@ from contextvars import ContextVar
 from typing import Final, NamedTuple, Protocol
 
 from kvql import errors
+from kvql.support.warning import emit
 from kvql.transport.target import Target
 
 Places = frozenset[str]
@@ -58,9 +59,7 @@ def check_write(backend: object, places: Places) -> None:
         # a thread can inherit the context, but no transaction covers it, so ``store.open`` wouldn't help
         is_around = transaction.thread == threading.get_ident()
         if is_around and transaction.backend_id != id(backend) and not places.isdisjoint(transaction.places):
-            from kvql.support.warning import advise
-
-            advise(errors.DoubtWarning(_WARNING))
+            emit(errors.DoubtWarning(_WARNING))
             return
 
 

@@ -106,11 +106,10 @@ def open(
 
     These rules apply when you use ``type``:
 
-    - An object is rejected (22023) if it wouldn't compare equal after being read back, or if a field is NaN or
-      infinite.
+    - An object is rejected (22023) if it wouldn't compare equal after being read back, if one of its declared
+      fields would change, or if a field is NaN or infinite.
     - Timezone-aware datetimes, and times set with SQL, come back in UTC. ``Decimal("5")`` comes back as
       ``Decimal("5.0")``. To compare a ``timedelta`` field in SQL, cast it with ``field::interval``.
-    - If an object compares equal but one of its declared fields would change, it is stored with a ``DoubtWarning``.
     - All fields are stored, including defaults, except those that the class omits on purpose with ``omit_defaults``,
       ``exclude``, ``UNSET`` or ``NotRequired``. If a dataclass field has never been assigned, its default is left out
       when it couldn't be read back. In a table, it is also left out if the field has no column, or if the field has

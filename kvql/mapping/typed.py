@@ -26,6 +26,7 @@ from kvql.mapping.drift.monitor import DriftMonitor
 from kvql.mapping.libraries import MISFITS, Msgspec, Pydantic, library_for, reason_of
 from kvql.mapping.table_rows import TableRows, is_stored_as_row
 from kvql.protocol import phrases
+from kvql.support.warning import emit
 from kvql.values import Json, display, from_python
 from kvql.values.scalars import plain_scalar
 
@@ -97,17 +98,14 @@ class Converter:
         with suppress(*MISFITS):  # the fields that == leaves out may be impossible to compare
             reason = next(field_differences(value, read), "")
         if reason:
-            hint = "declare the field's actual type; to store any object, use pickle=True instead"
-            self._doubt(f"this {type(value).__name__} loses data when stored as {self._name}: {reason}\nHINT: {hint}")
+            raise ValueError(reason)
         return stored
 
     def _doubt(self, message: str) -> None:
         """Warn once about each field, however many items of a list have it."""
-        from kvql.support.warning import advise
-
         subject = phrases.without_indexes(message)
         if subject not in self._doubts:
-            advise(errors.DoubtWarning(message))
+            emit(errors.DoubtWarning(message))
             self._doubts.add(subject)  # not if the warning is an error, because then every such write must fail
 
     def decode(self, stored: Any, key: str = "") -> Any:

@@ -12,6 +12,7 @@ from numbers import Real
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 
 from kvql.language.names import resembles_summary
+from kvql.support.warning import emit
 
 if TYPE_CHECKING:
     import typing_extensions
@@ -146,7 +147,6 @@ def check_condition(condition: str) -> list[ast.Expression]:
 def warn_of_numeric_key(compared: list[ast.Expression], parameters: Any) -> None:
     """Warn if one of the operands from ``check_condition`` is a number, or a list that contains one."""
     from kvql import ast, errors
-    from kvql.support.warning import advise
 
     for operand in compared:
         value = operand.value if isinstance(operand, ast.Literal) else None
@@ -155,7 +155,7 @@ def warn_of_numeric_key(compared: list[ast.Expression], parameters: Any) -> None
                 value = parameters[operand.name]
         if any(map(is_number, value if isinstance(value, list | tuple) else [value])):
             message = "find() compares key with a number, but keys are stored as strings"
-            advise(errors.DoubtWarning(f"{message}; to look up keys, use get() or get_many()"))
+            emit(errors.DoubtWarning(f"{message}; to look up keys, use get() or get_many()"))
             return
 
 

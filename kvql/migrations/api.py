@@ -21,7 +21,7 @@ from kvql.migrations.scripts import Migration
 from kvql.protocol.origin import first_claims
 from kvql.result import Result
 from kvql.scripts import programs
-from kvql.scripts.pipelining import pipelined
+from kvql.scripts.pipelining import can_pipeline
 
 
 def migrate(
@@ -52,14 +52,14 @@ def migrate(
     if (dry_run or undo) and baseline is not None:
         raise errors.error(errors.INVALID, f"{'undo' if undo else 'dry_run'} and baseline cannot be used together")
     found = scripts.find(os.fspath(folder), takes_sql=sql, sql_option="sql=True", may_be_empty=undo)
-    result_warnings.warn(found.notices, None)
+    result_warnings.warn(found.notices)
     with closing(_own_connection(target)) as connection:
         client = connection._client
         client.files = folder_of(folder if files is None else files)
         migrator = Migrator(client, found.migrations, table, partial(_run, connection, variables, is_dry=dry_run))
         if undo:
             undone = migrator.undo(is_dry=dry_run)
-            result_warnings.warn(undone.notices, None)
+            result_warnings.warn(undone.notices)
             return [undone.name]
         if baseline is not None:
             return [one.name for one in migrator.baseline(baseline)]
@@ -99,6 +99,6 @@ def _run(connection: Connection, variables: dict[str, Any], one: Migration, *, i
     with checked.opener as text:
         text.name = one.path
     with connection.cursor() as cursor:
-        runner = _Runner(script._Session(connection, cursor, None, pipelined(None), call), checked, dict(variables))
+        runner = _Runner(script._Session(connection, cursor, None, can_pipeline(None), call), checked, dict(variables))
         runner.is_dry = is_dry
         runner.run()

@@ -8,56 +8,21 @@ happen, the statement runs alone. So does the last statement, because the cursor
 from __future__ import annotations
 
 from collections.abc import Iterator
-from enum import Enum, auto
 from typing import TYPE_CHECKING
 
 from kvql import ast, errors
 from kvql.parser import Parsed, parse
 from kvql.scripts.in_flight import Flight, Interrupts
-from kvql.support.warning import raised_categories
-from kvql.values import sum_in
+from kvql.support.warning import may_raise
 
 if TYPE_CHECKING:
     from kvql.parser import Columns
     from kvql.scripts.reading import Text
 
 
-class Pipelined(Enum):
-    """The statements that are pipelined."""
-
-    WRITES = auto()
-    CONSTANTS = auto()
-    """Only writes of constant pairs, which never cause a ``ResultWarning``."""
-    NOTHING = auto()
-
-
-def pipelined(timeout: float | None) -> Pipelined:
-    """Return what is safe to pipeline, given the timeout and the current warning filters."""
-    raised = raised_categories()
-    # Any write can give these two warnings, but they are only raised if a filter names their class.
-    if timeout is not None or errors.SlipWarning in raised or errors.DoubtWarning in raised:
-        return Pipelined.NOTHING
-    if any(issubclass(errors.MetadataWarning, category) for category in raised):  # the most specific ResultWarning
-        return Pipelined.CONSTANTS
-    return Pipelined.WRITES
-
-
-def may_pipeline(statement: ast.Statement, allowed: Pipelined, transaction_state: str) -> bool:
-    """Return whether later statements can be sent before the result of this one has arrived."""
-    if allowed is Pipelined.NOTHING:
-        return False
-    if allowed is Pipelined.WRITES:
-        return isinstance(statement, ast.ShortWrite | ast.RowWrite)
-    # In a transaction, UPSERT may warn that it has read a pair that has expired in the meantime.
-    kinds = (ast.Put, ast.Upsert) if transaction_state == "none" else (ast.Put,)
-    return isinstance(statement, kinds) and all(map(_is_constant, statement.pairs))
-
-
-def _is_constant(pair: ast.Pair) -> bool:
-    """Return whether a pair has no expression, and no string such as ``+1``, about which UPSERT warns."""
-    if type(pair.key) is not ast.Literal or type(pair.value) is not ast.Literal:
-        return False
-    return not (type(pair.value.value) is str and sum_in(pair.value.value))
+def can_pipeline(timeout: float | None) -> bool:
+    """Return whether it is safe to pipeline writes, given the timeout and the current warning filters."""
+    return timeout is None and not may_raise(errors.DoubtWarning, errors.SlipWarning)  # any write can cause these
 
 
 class ProgramFlight(Flight):

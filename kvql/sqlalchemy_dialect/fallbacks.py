@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection
 from typing import Any, Final
 
 from kvql import errors
-from kvql.support.warning import advise
+from kvql.support.warning import emit
 
 _LOCK_REFUSALS: Final = ("0A000", "25006", "42501", "42809", "42P01")
 """The errors of a query that may still work without locks, such as one by a user who may only read."""
@@ -38,7 +38,7 @@ def execute(run: Callable[[str], Any], statement: str, connection: Any, compiled
         run_with_matching_target(unlocked)
     elif (refusal := _attempt(run_with_matching_target, statement, connection, _LOCK_REFUSALS)) is not None:
         run_with_matching_target(unlocked)
-        advise(errors.DoubtWarning(f"with_for_update() has locked no rows: {refusal.message}"))
+        emit(errors.DoubtWarning(f"with_for_update() has locked no rows: {refusal.message}"))
 
 
 def _without(statement: str, parts: Collection[str]) -> str:

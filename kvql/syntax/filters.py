@@ -23,7 +23,7 @@ from kvql import ast, errors
 from kvql.language.full_names import BesideWith, InPublic
 from kvql.node import Node, changed, found
 from kvql.printer import unparse
-from kvql.support.warning import advise
+from kvql.support.warning import emit
 from kvql.syntax import filter_names, filter_writes
 from kvql.syntax.tables import Replacer, Scope, reads_namespace_in_use, shortened
 from kvql.syntax.usages import usage
@@ -70,7 +70,7 @@ def filter_tables(tree: _N, function: _Function, *, namespace: str = "main", str
         )
     made: _N = filterer.part(tree, Scope())
     for warning in filterer.warnings:
-        advise(errors.DoubtWarning(warning))
+        emit(errors.DoubtWarning(warning))
     return made
 
 

@@ -272,13 +272,12 @@ async def test_a_rollback_warns_of_the_write_of_an_older_task(store, writes, fai
     older = asyncio.create_task(work())
     with warnings.catch_warnings(record=True) as caught:
         warnings.resetwarnings()
-        warnings.simplefilter("error", TransactionWarning)
         with suppress(ZeroDivisionError), store.transaction():
             await older
             if fails:
                 raise ZeroDivisionError
-    shown = [one.filename for one in caught if one.category is kvql.RollbackWarning]
-    assert shown == ([__file__] if writes and fails else [])
+    shown = [(one.category, one.filename) for one in caught if issubclass(one.category, TransactionWarning)]
+    assert shown == ([(kvql.RollbackWarning, __file__)] if writes and fails else [])
 
 
 def test_a_block_with_retries_waits_for_a_lock_as_long_as_a_write(tmp_path, monkeypatch):

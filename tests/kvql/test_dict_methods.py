@@ -195,7 +195,7 @@ def test_undo_warns_of_a_pair_that_it_cannot_merge():
             store.incr("n", by)
         with (
             pytest.warns(kvql.DoubtWarning, match="computed from the mistake"),
-            pytest.warns(kvql.ResultWarning, match="1 pair may still be wrong"),
+            pytest.warns(kvql.DoubtWarning, match="1 pair may still be wrong"),
         ):
             assert store.undo(store.history("n")[1].revision, on_conflict="merge") == 0
 
@@ -211,18 +211,19 @@ def test_a_new_counter_gets_the_default_ttl_only_with_a_codec(tmp_path, coders):
 
 
 @pytest.mark.parametrize("pairs_of", [lambda store: store, dict])
-def test_update_warns_that_it_does_not_copy_the_items_of_a_queue(store, pairs_of):
+def test_update_refuses_to_copy_a_queue_without_its_items(store, pairs_of):
     store["a"] = 1
     store.push("jobs", 1, 2)
     with kvql.open(":memory:") as copy:
-        with pytest.warns(kvql.ResultWarning, match="jobs.? now contains only the summary"):
+        with pytest.raises(kvql.ProgrammingError, match=r"jobs.? is only the summary"):
             copy.update(pairs_of(store))
-        assert copy["a"] == 1
+        assert not copy
 
 
 @pytest.mark.parametrize("key", ["jobs", "copy"])
-def test_assigning_the_summary_of_a_queue_warns_also_with_a_codec(key):
+def test_assigning_the_summary_of_a_queue_is_refused_also_with_a_codec(key):
     with kvql.open(":memory:", encoder=pickle.dumps, decoder=pickle.loads) as store:
         store.push("jobs", 1, 2)
-        with pytest.warns(kvql.ResultWarning, match=f"{key}.? now contains only the summary"):
+        with pytest.raises(kvql.ProgrammingError, match=f"{key}.? is only the summary"):
             store[key] = store["jobs"]
+        assert (list(store), store.pull("jobs")) == (["jobs"], 1)

@@ -17,6 +17,7 @@ from kvql.mapping.drift.changes import Change, changes_in, confirmed, renames_in
 from kvql.mapping.drift.detection import Difference, Mismatch, Step, fast_check, has_classes, mismatches
 from kvql.mapping.layouts import Layout, Name
 from kvql.mapping.libraries import MISFITS
+from kvql.support.warning import emit
 from kvql.values import Json
 
 _WARNINGS_MAX: Final = 20
@@ -137,8 +138,6 @@ class DriftMonitor:
         return [one for one in changes if statements.changes_columns(one, self._place)] or changes
 
     def _warn(self, changes: list[Change], key: str) -> None:
-        from kvql.support.warning import advise
-
         changes = self._first_step(changes)
         subject = self._place.subject(key)
         message = f"{subject} has different fields from {self._class_name}: {_consequences(changes)}"
@@ -150,7 +149,7 @@ class DriftMonitor:
             return
         self._reported = before | names
         try:
-            advise(warning)
+            emit(warning)
         except errors.DoubtWarning:  # a program that makes this warning an error wants every such read to fail
             self._reported = before
             raise

@@ -202,7 +202,7 @@ class Output:
         if self.shows_messages and (counts := changes(statement, result)):
             self.tell(counts)
         for notice in (*result.notices, *documents.notices):
-            self.notice(notice, statement)
+            self.notice(notice)
         self.tell_formulas()
 
     def tell_formulas(self) -> None:
@@ -255,10 +255,8 @@ class Output:
         if self.shows_messages:
             (self.terminal or self).out.write(text + "\n")
 
-    def notice(self, notice: Notice, statement: ast.Statement | None = None) -> None:
-        from kvql.client.result_warnings import doubts
-
-        if self.doubt is None and any(doubts([notice], statement)):
+    def notice(self, notice: Notice) -> None:
+        if self.doubt is None and notice.severity == "WARNING":
             self.doubt = notice.message
         if notice not in self.announced:
             self._write_notice(notice)

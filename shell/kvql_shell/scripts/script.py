@@ -249,7 +249,7 @@ class Runner(runner.Runner):
         result = self.result(select, source)
         result.rows = list(result.rows)
         for notice in result.notices:
-            self.output.notice(notice, select)
+            self.output.notice(notice)
         self._fail_in_doubt("the variable was not set")
         return result
 

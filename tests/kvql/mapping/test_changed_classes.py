@@ -365,9 +365,10 @@ class Event:
 )
 def test_a_write_does_not_trust_equality(kind, value, reason):
     with kvql.open(":memory:", type=kind) as store:
-        [message] = doubts_of(lambda: store.update(a=value, b=value))
-        assert reason in message
-        assert len(store) == 2
+        with pytest.raises(kvql.DataError) as caught:
+            store.update(a=value, b=value)
+        assert reason in caught.value.message
+        assert len(store) == 0
 
 
 @pytest.mark.parametrize("others", [{}, {"price": Decimal("0.1234567890123456789010"), "data": b"x'61'"}])

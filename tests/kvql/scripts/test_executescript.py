@@ -171,14 +171,12 @@ def puts(count: int, clause: str = "") -> list[str]:
 
 
 @pytest.mark.parametrize("clause", ["", " TTL 1h"])
-@pytest.mark.parametrize("action", ["default", "error"])
-def test_writes_are_sent_in_batches(con: kvql.Connection, monkeypatch, clause: str, action: Any) -> None:
+def test_writes_are_sent_in_batches(con: kvql.Connection, monkeypatch, clause: str) -> None:
     requests = []
     prepare = Lane.prepare
     monkeypatch.setattr(Lane, "prepare", lambda *arguments: requests.append(prepare(*arguments)))
     with warnings.catch_warnings():
         warnings.resetwarnings()
-        warnings.simplefilter(action)
         con.executescript(";".join(puts(3000, clause)))
     assert len(requests) < 10
     assert con.execute("COUNT").fetchone() == (3000,)
@@ -226,9 +224,10 @@ def test_the_cursor_has_the_complete_last_result(tmp_path: Path, last: str, is_s
     ("category", "statement"),
     [
         (Warning, "UPDATE main SET value = 0 WHERE value > 5"),
-        (kvql.ResultWarning, "DELETE FROM main WHERE value > 5"),
+        (kvql.DoubtWarning, "DELETE FROM main WHERE value > 5"),
         (Warning, "UPSERT n +1"),
         (kvql.SlipWarning, "UPDATE doc 5"),
+        (Warning, "UPDATE doc 5"),
     ],
 )
 def test_nothing_runs_after_a_warning_that_is_raised(con: kvql.Connection, category: Any, statement: str) -> None:
@@ -289,7 +288,7 @@ def test_batches_on_a_server(server: Server) -> None:
 
 
 def test_a_pipelined_write_still_warns(con: kvql.Connection) -> None:
-    with pytest.warns(kvql.ResultWarning, match="skipped") as caught:
+    with pytest.warns(kvql.DoubtWarning, match="skipped") as caught:
         con.executescript(LONG + "PUT s text; DELETE FROM main WHERE value > 5; PUT b 1; PUT c 1")
     assert [one.filename for one in caught] == [__file__]
 
@@ -356,7 +355,7 @@ async def test_only_a_script_with_something_to_report_needs_a_thread(monkeypatch
     async with kvql.aio.connect(":memory:", autocommit=True) as con:
         cursor = await con.executescript("PUT a 0, b x; UPDATE a (value + :n); SELECT value FROM main", {"n": 2})
         assert (await cursor.fetchall(), threads) == ([(2,), ("x",)], [])
-        with pytest.warns(kvql.ResultWarning, match="skipped"):
+        with pytest.warns(kvql.DoubtWarning, match="skipped"):
             cursor = await con.executescript("UPSERT a 5; UPDATE main SET value = 6 WHERE value > 1; PUT c 1; GET a, c")
         assert (await cursor.fetchall(), len(threads)) == ([("a", 6), ("c", 1)], 1)
 

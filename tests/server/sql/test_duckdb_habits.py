@@ -123,7 +123,7 @@ def test_a_subscript_that_may_count_from_one_gets_a_notice(con, tmp_path):
 
 def test_json_each_of_an_array_names_the_right_function(con):
     query = "SELECT item.value FROM (VALUES ([1, 2])) t (a), {}(a) AS item"
-    with pytest.warns(kvql.ResultWarning, match="json_array_elements"):
+    with pytest.warns(kvql.DoubtWarning, match="json_array_elements"):
         assert con.execute(query.format("json_each")).fetchall() == []
     assert con.execute(query.format("json_array_elements")).fetchall() == [(1,), (2,)]
 

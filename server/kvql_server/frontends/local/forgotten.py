@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from kvql.errors import DoubtWarning
-from kvql.support.warning import advise
+from kvql.support.warning import emit
 
 if TYPE_CHECKING:
     from kvql_server.request.session_state import Lane
@@ -27,4 +27,4 @@ def warn(revision: int, lanes: Iterable[tuple[Lane, str]]) -> None:
             culprit = f"an open transaction (idle for {idle_s:.0f} s, on the connection first used at {place})"
             hint = "call commit() or rollback(), even after a SELECT, or connect with autocommit=True"
     message = f"{culprit} is keeping all writes since revision {revision} in memory, and they now exceed memory_bytes"
-    advise(DoubtWarning(f"{message}\nHINT: {hint}"))
+    emit(DoubtWarning(f"{message}\nHINT: {hint}"))

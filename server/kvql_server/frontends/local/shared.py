@@ -212,6 +212,8 @@ class Shared:
         """Whether this is a forked child's copy of its parent's store."""
         self.lanes: dict[Lane, str] = {}
         """The lanes that have used a transaction, each with the program's file and line where it first did."""
+        self.costly_snapshot: int | None = None
+        """The revision of an open snapshot that keeps too many writes in memory, as of the last ``tick``."""
         self._reported_snapshot: int | None = None
         self._clock = clock
         self._pacing = admin_interface.pacing(engine)
@@ -332,8 +334,7 @@ class Shared:
         self._remove_members(_SWEEP_S)
         with suppress(errors.Error):  # the engine tries it again
             self.erase()
-        if self._pacing is not None and (revision := self._pacing.costly_snapshot()) is not None:
-            self._report_snapshot(revision)
+        self.costly_snapshot = None if self._pacing is None else self._pacing.costly_snapshot()
 
     def note_lane(self, lane: Lane) -> None:
         """Remember where the program uses a lane, so that a warning can point to its forgotten transaction."""
@@ -342,7 +343,11 @@ class Shared:
         frame = caller()
         self.lanes[lane] = f"{frame.f_code.co_filename}:{frame.f_lineno}"
 
-    def _report_snapshot(self, revision: int) -> None:
+    def report_snapshot(self, revision: int) -> None:
+        """Warn once about a costly snapshot. A filter may raise the warning, so call this before a statement starts."""
+        if threading.current_thread().name.startswith("kvql-"):  # an exception would stop KVQL's background work
+            return
+        self.costly_snapshot = None
         if revision != self._reported_snapshot and not self.lock.paused:  # a running query isn't forgotten
             from kvql_server.frontends.local import forgotten
 

@@ -167,11 +167,11 @@ def absent(path: FieldPath, scope: Scope) -> Notice:
     elif path.may_be_text and not path.is_optional and not (near and near.startswith("key.")):
         # a name that the statement also tests, as in ``SET a = b WHERE b IS NOT MISSING``, is meant as a field
         hints.append(f"strings must be in single quotes: {shorten(dotted)}")
-    # documents often lack a field; whether the metadata was meant depends on the text (``kvql.client.result_warnings``)
+    # documents often lack a field such as ``version``, so a possible confusion with the metadata is only a notice
     kind = WarningNotice if hints and not (near and near.startswith("key.")) else Notice
     notice = kind(message).about(reason=Reason.ABSENT_FIELD, subject=field, suggestion=near)
     deeper = _deeper_field(path, scope)
-    # strict programs fail by the kind and by the hint about metadata, so a deeper field changes neither
+    # a deeper field changes neither the severity nor a hint about the metadata
     if deeper and deeper != near and not metadata_meant(notice):
         if near:
             hints[0] = phrases.DID_YOU_MEAN.format(f"{deeper} or {near}")

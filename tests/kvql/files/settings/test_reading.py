@@ -5,7 +5,7 @@ from decimal import Decimal
 
 import pytest
 
-from kvql.errors import DoubtWarning, ResultWarning
+from kvql.errors import DoubtWarning
 
 TEXTS = {"code": "007", "version": "1.10", "flag": "no", "home": "${HOME}", "lines": "a\nb", "empty": ""}
 FILES = {
@@ -75,7 +75,7 @@ def test_a_table_under_such_a_name_stays_a_table(load):
 @pytest.mark.parametrize("name", ["a.env", "a.properties"])
 def test_the_last_duplicate_wins_unless_the_import_is_strict(load, name):
     assert "duplicate key a (lines 1 and 3)" in load.fails("a=1\n\na=2\n", "WITH (strict = true)", name)
-    with pytest.warns(ResultWarning, match=r"a \(lines 1 and 3\)"):
+    with pytest.warns(DoubtWarning, match=r"a \(lines 1 and 3\)"):
         assert load("a=1\n\na=2\n", name=name).pairs == {"a": "2"}
 
 
@@ -151,6 +151,6 @@ def test_a_yaml_list_has_the_rows_of_a_json_array(load, end):
 
 
 def test_a_rejected_item_of_a_yaml_list_has_its_line(load):
-    with pytest.warns(ResultWarning, match="line 5"):
+    with pytest.warns(DoubtWarning, match="line 5"):
         done = load("-\n  a: 1, 2\n  b: 3, 4\n\n- 5, 6\n", name="a.yaml")
     assert done.values == [{"a": "1, 2", "b": "3, 4"}]

@@ -154,7 +154,7 @@ def test_following_a_hint_removes_the_notice(con, template, written, results):
 
 
 def test_an_ordering_says_how_to_compare_the_skipped_strings(con):
-    with pytest.warns(kvql.ResultWarning):
+    with pytest.warns(kvql.DoubtWarning):
         [notice] = con.execute("SELECT count(*) FROM c WHERE zip > 80").notices
     cursor = con.execute(f"SELECT count(*) FROM c WHERE {notice.hint.partition('use ')[2]} > 80")
     assert (cursor.fetchall(), cursor.notices) == ([(9,)], [])

@@ -1,0 +1,114 @@
+"""``-W error`` raises every warning of KVQL, and the exception leaves data, locks and transactions intact."""
+
+import warnings
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+import pytest
+
+import kvql
+from kvql import errors
+from kvql.client import result_warnings
+from kvql.result import Notice, WarningNotice
+
+
+@contextmanager
+def raising(category=kvql.DoubtWarning, match=None):
+    with warnings.catch_warnings(action="error"), pytest.raises(category, match=match):
+        warnings.simplefilter("ignore", ResourceWarning)  # for the garbage of earlier tests
+        yield
+
+
+@pytest.mark.parametrize(
+    ("notice", "category"),
+    [
+        (Notice("look", "here", errors.SLIP), kvql.SlipWarning),
+        (Notice("look", "here", errors.DOUBT), kvql.DoubtWarning),
+        (WarningNotice("look", "here"), kvql.DoubtWarning),
+    ],
+)
+def test_a_notice_follows_the_filters(notice, category):
+    with raising(category, "look\nHINT: here"):
+        result_warnings.warn([notice])
+    with pytest.warns(category) as caught:
+        result_warnings.warn([notice])
+    assert [one.filename for one in caught] == [__file__]
+
+
+def test_a_script_stops_at_the_statement_that_warns():
+    padding = "".join(f"UPSERT k{number} {number};\n" for number in range(2000))
+    with kvql.connect(":memory:", autocommit=True) as con:
+        with raising(match="user::id"):
+            con.executescript(padding + "PUT user::id 1;\nPUT later 1;\nPUT last 1;", {"id": 5})
+        assert con.get("later") is None
+
+
+def test_a_tuple_is_not_stored():
+    with kvql.open(":memory:") as store:
+        with raising(match="tuple"):
+            store["a"] = (1, 2)
+        with raising(match="tuple"):
+            store.update(b=1, c=(1, 2))
+        assert not store
+
+
+def test_pull_puts_back_an_item_that_it_cannot_return():
+    @dataclass
+    class Task:
+        id: int
+
+    with kvql.open(":memory:") as plain:
+        plain.push("tasks", {"id": 1, "owner": "ann"})
+        with raising(match="different fields"):
+            plain.open("main", type=Task).pull("tasks")
+        assert plain.pull("tasks") == {"id": 1, "owner": "ann"}
+
+
+def test_a_block_that_cannot_be_retried_leaves_the_outer_block_intact():
+    with kvql.open(":memory:") as store:
+        queue = store.queue("jobs")
+        queue.push("first")
+        job = queue.take()
+        with pytest.raises(ZeroDivisionError), store.transaction():
+            job.done()
+            with raising(kvql.TransactionWarning), store.transaction(retries=1):
+                pass
+            raise ZeroDivisionError
+        job.done()  # the rollback has given the job back to this worker
+        assert queue.count() == 0
+
+
+def test_a_committed_block_is_not_treated_as_rolled_back(tmp_path):
+    undone = []
+    with kvql.open(tmp_path) as outer, kvql.open(tmp_path) as inner, outer.transaction():
+        with raising(match="not part of the open transaction"), inner.transaction() as con:
+            con.execute("PUT a 1")
+            con._on_rollback(lambda: undone.append("a"))
+        assert (inner["a"], undone) == (1, [])
+
+
+async def test_a_committed_block_is_not_treated_as_rolled_back_with_asyncio(tmp_path):
+    undone = []
+    async with kvql.aio.open(tmp_path) as outer, kvql.aio.open(tmp_path) as inner, outer.transaction():
+        with raising(match="not part of the open transaction"):
+            async with inner.transaction() as con:
+                await con.execute("PUT a 1")
+                con._on_rollback(lambda: undone.append("a"))
+        assert (await inner["a"], undone) == (1, [])
+
+
+@pytest.mark.long
+def test_the_report_of_a_forgotten_transaction_never_interrupts_another_one(tmp_path):
+    raised = 0
+    with kvql.open(tmp_path, limits={"memory_bytes": "4MB"}) as store, kvql.connect(tmp_path) as forgotten:
+        forgotten.execute("SELECT count(*) FROM main").fetchall()
+        for number in range(200):
+            try:
+                with warnings.catch_warnings(action="error", category=kvql.DoubtWarning), store.transaction():
+                    store["a"] = f"{number:100000}"
+                    store["b"] = number
+            except kvql.DoubtWarning:
+                raised += 1
+            assert int(store["a"]) == store["b"]
+        assert (raised, store["b"]) == (1, 199)
+        assert forgotten.execute("SELECT count(*) FROM main").fetchall() == [(0,)]
