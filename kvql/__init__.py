@@ -41,7 +41,8 @@ Pass jobs to workers through a ``Queue``:
 ``migrate`` applies a folder of numbered scripts, ``parse`` and ``unparse`` convert between text and syntax trees, and
 ``kvql.aio`` has the asyncio API. For details, ask for help on a name, as in ``help(kvql.open)``.
 
-The public modules::
+The public API is what this package exports, together with ``kvql.aio``, ``kvql.ast``, ``kvql.errors`` and the few other
+names in the manual. Everything else is private. For contributors, these modules implement the API::
 
     dbapi, aio, pool          connections, for threads and for asyncio
     mapping, cache, replica   the dict, the cache, and a copy in a program's memory

@@ -332,7 +332,7 @@ def connect(
     """Connect with ``async with kvql.aio.connect(url) as con`` or ``con = await kvql.aio.connect(url)``.
 
     ``target`` can also be a folder or ``:memory:``, but then statements block the event loop while they run. See
-    ``kvql.client.connect`` for the other arguments and the errors, and ``Connection`` for ``autocommit``.
+    ``kvql.connect`` for the other arguments and the errors, and ``Connection`` for ``autocommit``.
     """
 
     async def opening() -> Connection:

@@ -83,21 +83,33 @@ def connect(
     separately. ``isolation_level=None`` has the same effect, as it does in ``sqlite3``. Connections to Redis always use
     autocommit.
 
-    - ``user``, ``password``: override the values in ``target``. The password defaults to KVQL_PASSWORD.
-    - ``ca``: the file with the CA certificate to trust. It defaults to KVQL_CA, and then to the public and system CAs.
-    - ``namespace``: the namespace to start in.
-    - ``insecure``: connect to a server on the same machine without TLS.
+    - ``user``, ``password``: override the values in ``target``. The password defaults to the KVQL_PASSWORD environment
+      variable. The client keeps it in memory so that it can log in again.
+    - ``ca``: the file with the CA certificate to trust. It defaults to the KVQL_CA environment variable. If neither is
+      set, the client trusts the public CAs and the system's certificate store, or only the file given by
+      GRPC_DEFAULT_SSL_ROOTS_FILE_PATH if that is set. You can't disable certificate verification.
+    - ``namespace``: the namespace to start in. It overrides the one in ``target``.
+    - ``insecure``: connect without TLS. This is only allowed if the server is on the same machine.
     - ``timeout``: how many seconds to wait for the connection.
-    - ``files``: the folder whose files statements may use. Without it, they can't use any.
-    - ``read_only``: open a folder without changing any of its files.
-    - ``sync``: when embedded mode flushes commits to disk: ``always``, ``interval`` or ``checkpoint``.
-    - ``limits``: resource limits for embedded mode, such as ``{"memory_bytes": "1GB"}``.
-    - ``declared_types``: return DATE columns as ``date`` objects.
-    - ``isolation``: ``serializable`` or ``read committed``.
-    - ``application_name``, ``comment``: what the history records with each commit.
-    - ``max_value_bytes``: the size limit for rows in new tables in embedded mode, up to ``"16MB"``.
+    - ``files``: the folder whose files IMPORT, EXPORT, SOURCE and FROM may use. Without it, statements that use files
+      are rejected (0A000).
+    - ``read_only``: open a folder without changing any of its files. Writes are rejected (25006).
+    - ``sync``: when commits are flushed to disk in embedded mode. ``always`` flushes before each commit returns, and
+      ``interval`` flushes once a second. ``checkpoint`` is the fastest, but locks other processes out of the folder.
+    - ``limits``: resource limits for embedded mode, such as ``{"memory_bytes": "1GB", "statement_timeout_s": 30}``.
+    - ``declared_types``: return DATE columns as ``date`` objects, including inside arrays, and export them as
+      ``2026-01-05``. By default, a date is returned as midnight UTC. With this option, COPY also omits the ``key``
+      column of a table that has a primary key.
+    - ``isolation``: with ``read committed``, each statement in a transaction sees the latest commits, and writers wait
+      for each other instead of getting a serialization error (40001). MongoDB stores are always ``serializable``.
+    - ``application_name``: the name that SHOW HISTORY VERBOSE shows for each commit. It defaults to the
+      KVQL_APPLICATION_NAME environment variable.
+    - ``comment``: the default comment for commits whose statements don't have one.
+    - ``max_value_bytes``: the size limit for values and rows in the namespaces and tables that this connection creates,
+      up to ``"16MB"``. It is only supported in embedded mode, because a server has a setting with the same name.
 
-    See ``kvql.client.connect`` for more details and the possible errors.
+    An error is raised if the client can't connect or doesn't trust the certificate (08001), if the login fails (28P01),
+    or if the package for embedded mode isn't installed (0A000). Opening a folder can raise other errors too.
     """
     client = open_client(
         target,

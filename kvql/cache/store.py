@@ -251,10 +251,9 @@ class Cache(Store[V, K]):
         it, for up to the cache's ``timeout`` (30 seconds by default). Dictionary methods and transactions still raise
         errors.
 
-        **Privileges.** Memoizing also creates and writes to the ``cache_claims`` and ``cache_memoized`` namespaces,
-        whose privileges follow those on the cache. If you can't create or write to ``cache_memoized``, results are
-        still cached, under keys that include a digest of the code. Only copy or drop that namespace together with the
-        cache.
+        **Privileges.** Memoizing also creates and writes to helper namespaces, whose privileges follow those on the
+        cache. If you can't create or write to them, results are still cached, under keys that include a digest of the
+        code. Their names start with the cache's name. Only copy or drop them together with the cache.
 
         All these warnings are of the class ``CacheWarning``, except for the ``DoubtWarning`` about captured data that
         has changed.

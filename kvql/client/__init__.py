@@ -1,5 +1,7 @@
 """The client on which the Python API and the shell are built. It executes statements over any transport.
 
+This package is private. Applications use ``kvql.connect`` or ``kvql.aio.connect``.
+
 Start with ``opening``, which connects, and then read ``sync``, the client for threads. ``tasks`` is the client for
 asyncio. Both are built on ``base``, and on ``lane``, which tracks the current namespace and transaction for a sequence
 of requests that run in order.

@@ -125,9 +125,9 @@ def open(
 
     **Keys.** With ``any_keys=True``, a key can be any string, a number, bytes, None, a UUID, a date, a datetime or a
     timedelta, or a tuple or frozenset of these. Timezone-aware datetimes are listed in UTC. Unlike in a ``dict``,
-    ``1``, ``1.0`` and ``True`` are three different keys. SQL sees ordinary strings unchanged, and other keys in an
-    escaped form such as ``(1,'a')~py``. A key that is too long is listed as a prefix followed by a digest, which you
-    can also use to look up the pair.
+    ``1``, ``1.0`` and ``True`` are three different keys. SQL sees ordinary strings unchanged, and other keys in a
+    private encoding. A key that is too long is listed as a prefix followed by a digest, which you can also use to look
+    up the pair.
 
     **Replicas.** With ``replica=True``, reads are served from a copy of the namespace in this process. The option has
     no effect in embedded mode. Reads raise an error (08006) if the copy is older than ``max_stale``, which is a number
