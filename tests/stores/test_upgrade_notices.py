@@ -37,14 +37,10 @@ async def test_asyncio_warns(folder):
         await (await kvql.aio.connect(folder)).close()
 
 
-def test_the_warning_is_an_error_only_for_a_filter_that_names_it(folder, tmp_path):
-    other = shutil.copytree(folder, tmp_path / "other")
-    with warnings.catch_warnings(record=True, action="error") as shown:
-        kvql.connect(folder).close()
-    assert len(shown) == 1
-    with warnings.catch_warnings(action="error", category=kvql.DoubtWarning), pytest.raises(kvql.DoubtWarning):
-        kvql.connect(other)
-    kvql.connect(other, sync="checkpoint").close()  # the failed call has closed the folder
+def test_a_warning_that_is_raised_closes_the_folder(folder):
+    with warnings.catch_warnings(action="error"), pytest.raises(kvql.DoubtWarning):
+        kvql.connect(folder)
+    kvql.connect(folder, sync="checkpoint").close()  # another sync mode is refused while the folder is open
 
 
 def test_a_reader_neither_warns_nor_upgrades(folder):

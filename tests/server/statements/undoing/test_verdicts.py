@@ -127,11 +127,11 @@ def test_a_notice_names_a_hundred_pairs_and_a_dry_run_all(empty):
     assert [row[5] for row in result.rows] == [reason] * 103
 
 
-def test_a_saved_document_does_not_stop_a_strict_program():
+def test_a_saved_document_is_restored_with_a_notice():
     with kvql.open(":memory:") as store, warnings.catch_warnings(record=True) as shown:
-        warnings.simplefilter("error")
+        warnings.simplefilter("always", kvql.DoubtWarning)
         for document in ({"a": 1, "b": 1}, {"a": 0, "b": 1}, {"a": 0, "b": 2}):
             store["k"] = document
         store.undo(store.history("k")[1].revision)
         assert store["k"] == {"a": 1, "b": 2}
-    assert [one.category for one in shown] == [kvql.DoubtWarning]
+    assert [(one.category, one.message.severity) for one in shown] == [(kvql.DoubtWarning, "NOTICE")]
