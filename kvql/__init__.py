@@ -41,7 +41,8 @@ Pass jobs to workers through a ``Queue``:
 ``migrate`` applies a folder of numbered scripts, ``parse`` and ``unparse`` convert between text and syntax trees, and
 ``kvql.aio`` has the asyncio API. For details, ask for help on a name, as in ``help(kvql.open)``.
 
-The public modules::
+The public API is what this package exports, together with ``kvql.aio``, ``kvql.ast``, ``kvql.errors`` and the few other
+names in the manual. Everything else is private. For contributors, these modules implement the API::
 
     dbapi, aio, pool          connections, for threads and for asyncio
     mapping, cache, replica   the dict, the cache, and a copy in a program's memory
@@ -68,11 +69,9 @@ Shared packages::
 
 from __future__ import annotations
 
-import sys as _sys
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.support import imports as _imports
-from kvql.support import moved as _moved
 
 if TYPE_CHECKING:
     from kvql import aio as aio
@@ -81,9 +80,7 @@ if TYPE_CHECKING:
     from kvql.dbapi import *  # noqa: F403 - the names in ``_HOME``
     from kvql.errors import CacheWarning as CacheWarning
     from kvql.errors import DoubtWarning as DoubtWarning
-    from kvql.errors import MetadataWarning as MetadataWarning
     from kvql.errors import ReplicaWarning as ReplicaWarning
-    from kvql.errors import ResultWarning as ResultWarning
     from kvql.errors import RollbackWarning as RollbackWarning
     from kvql.errors import SlipWarning as SlipWarning
     from kvql.errors import TransactionWarning as TransactionWarning
@@ -112,8 +109,6 @@ else:
 
 __version__: Final = "0.10.0"
 
-_sys.meta_path.append(_moved.MovedModules())
-
 _HOME: Final = {
     name: module
     for module, names in {
@@ -122,7 +117,7 @@ _HOME: Final = {
         "kvql.dbapi": "connect Connection Cursor Binary Date Time Timestamp DateFromTicks TimeFromTicks "
         "TimestampFromTicks STRING BINARY NUMBER DATETIME ROWID Watch Event Position",
         "kvql.errors": "Warning Error InterfaceError DatabaseError DataError OperationalError IntegrityError "
-        "InternalError ProgrammingError NotSupportedError KeyNotFound MetadataWarning ResultWarning SlipWarning "
+        "InternalError ProgrammingError NotSupportedError KeyNotFound SlipWarning "
         "CacheWarning DoubtWarning ReplicaWarning RollbackWarning TransactionWarning",
         "kvql.mapping.queues.batches": "JobBatch",
         "kvql.mapping.queues.jobs": "Queue Job",
@@ -155,8 +150,6 @@ __all__.remove("grammar")  # nor import Lark
 def _load_attribute(name: str) -> Any:
     if name in ("aio", "ast"):
         return _imports.load(f"kvql.{name}")
-    if moved := _moved.NEW_NAMES.get(f"kvql.{name}"):
-        return _imports.load(moved)
     home = _HOME.get(name)
     if home is None:
         raise AttributeError(f"module 'kvql' has no attribute {name!r}")

@@ -25,7 +25,7 @@ from kvql._async import AsyncCursor as Cursor
 from kvql._async.connection import SESSION
 from kvql._async.watch import AsyncWatch
 from kvql.client.events import Event
-from kvql.client.lane import TransactionState, deadline_ms, ends_transaction
+from kvql.client.lane import deadline_ms, ends_transaction
 from kvql.client.opening import (
     access_of,
     check_folder_options,
@@ -234,11 +234,6 @@ class Transaction(AsyncConnection):
         """Whether COMMIT or ROLLBACK has been sent. A later statement would run outside the transaction, so it is
         refused."""
 
-    @property
-    def state(self) -> TransactionState:
-        """An alias for ``transaction_state``."""
-        return self.transaction_state
-
     def use(self, namespace: str) -> None:
         """Change the namespace for the next statements of this transaction."""
         self._client.namespace = namespace
@@ -337,7 +332,7 @@ def connect(
     """Connect with ``async with kvql.aio.connect(url) as con`` or ``con = await kvql.aio.connect(url)``.
 
     ``target`` can also be a folder or ``:memory:``, but then statements block the event loop while they run. See
-    ``kvql.client.connect`` for the other arguments and the errors, and ``Connection`` for ``autocommit``.
+    ``kvql.connect`` for the other arguments and the errors, and ``Connection`` for ``autocommit``.
     """
 
     async def opening() -> Connection:

@@ -230,40 +230,22 @@ class Warning(Exception):
     """The class for important messages to the user that are not errors. PEP 249 requires it."""
 
 
-class ResultWarning(Warning, UserWarning):
-    """A statement succeeded, but its result may be wrong.
+class DoubtWarning(Warning, UserWarning):
+    """An operation succeeded, but its result may not be what you intended.
 
-    For example, rows of a file were rejected or left out because of a guess, values of another type were skipped, or a
-    name looks misspelled.
+    For example, rows of a file were rejected, a name looks misspelled, or KVQL can't prove that an undo was complete.
     """
 
-
-class MetadataWarning(ResultWarning):
-    """A statement read a field such as ``version`` that no row has, and probably meant ``key.version``.
-
-    If you do mean the field, use ``value.version``.
-    """
+    severity = "NOTICE"
+    """``WARNING`` if the statement's notice has that severity, which would stop a script under ``--strict``."""
 
 
 class SlipWarning(Warning, UserWarning):
-    """A statement on documents ran as written, but contains a likely mistake. The hint suggests a correction.
-
-    ``-W error`` doesn't turn this warning into an exception. Only a filter that names this class does.
-    """
-
-
-class DoubtWarning(Warning, UserWarning):
-    """A result may be right, but KVQL can't prove it.
-
-    ``-W error`` doesn't turn this warning into an exception. Only a filter that names this class does.
-    """
+    """A statement on documents ran as written, but contains a likely mistake. The hint suggests a correction."""
 
 
 class TransactionWarning(Warning, RuntimeWarning):
-    """A finished block's writes were discarded, a rollback came too late, or a block can't do what you asked.
-
-    ``-W error`` doesn't turn this warning into an exception. Only a filter that names this class does.
-    """
+    """A finished block's writes were discarded, a rollback came too late, or a block can't do what you asked."""
 
 
 class RollbackWarning(TransactionWarning):
@@ -276,20 +258,6 @@ class CacheWarning(Warning, RuntimeWarning):
 
 class ReplicaWarning(Warning, RuntimeWarning):
     """A replica can't reach its server, has switched to a restored store, or can't copy its table."""
-
-
-class _ReasonAttribute:
-    """Provides ``Error.reason``, unless a subclass has its own attribute of that name.
-
-    A property would reject or intercept the subclass's assignments. This descriptor has no ``__set__``, so an instance
-    attribute takes precedence over it.
-    """
-
-    def __get__(self, error: Error | None, owner: type) -> str | None:
-        if error is None:  # otherwise, a dataclass would use this descriptor as the default of its field
-            raise AttributeError("reason")
-        # a mixin may come after Error among the base classes
-        return getattr(super(Error, error), "reason", error.facts.get("reason"))
 
 
 class Error(Exception):
@@ -309,8 +277,6 @@ class Error(Exception):
     - ``unsent``: the statement never reached the server.
     - ``rolled_back``: the server didn't respond in time, so the client is rolling back the transaction.
     """
-
-    reason = _ReasonAttribute()
 
     def __init__(
         self,
@@ -342,26 +308,21 @@ class Error(Exception):
         """The position in its script at which ``source`` starts."""
 
     @property
+    def reason(self) -> str | None:
+        """A constant from ``Reason`` that is more specific than the error code, or None."""
+        return self.facts.get("reason")
+
+    @property
     def line(self) -> int | None:
         """The line number of the error, or None if its position isn't known."""
         place = self._position()
-        line: int | None = vars(self).get("line", None if place is None else place.line)
-        return line
-
-    @line.setter
-    def line(self, line: int | None) -> None:
-        vars(self)["line"] = line
+        return None if place is None else place.line
 
     @property
     def column(self) -> int | None:
         """The column number of the error within its line, or None if its position isn't known."""
         place = self._position()
-        column: int | None = vars(self).get("column", None if place is None else place.column)
-        return column
-
-    @column.setter
-    def column(self, column: int | None) -> None:
-        vars(self)["column"] = column  # a subclass may use this name for its own purposes
+        return None if place is None else place.column
 
     def _position(self) -> Position | None:
         """Return the position of the mistake in the whole text, or else that of its statement in a script."""

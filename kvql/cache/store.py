@@ -31,7 +31,7 @@ from kvql.mapping.options import CacheOptions, warn_of_no_effect, warn_of_unused
 from kvql.mapping.store import Store
 from kvql.mapping.values import Coder, K, V, duration, pattern_of
 from kvql.pool import ConnectionPool
-from kvql.support.warning import advise
+from kvql.support.warning import emit
 from kvql.transport.target import MEMORY, parse_target
 from kvql.values.sizes import parse_size
 
@@ -251,10 +251,9 @@ class Cache(Store[V, K]):
         it, for up to the cache's ``timeout`` (30 seconds by default). Dictionary methods and transactions still raise
         errors.
 
-        **Privileges.** Memoizing also creates and writes to the ``cache_claims`` and ``cache_memoized`` namespaces,
-        whose privileges follow those on the cache. If you can't create or write to ``cache_memoized``, results are
-        still cached, under keys that include a digest of the code. Only copy or drop that namespace together with the
-        cache.
+        **Privileges.** Memoizing also creates and writes to helper namespaces, whose privileges follow those on the
+        cache. If you can't create or write to them, results are still cached, under keys that include a digest of the
+        code. Their names start with the cache's name. Only copy or drop them together with the cache.
 
         All these warnings are of the class ``CacheWarning``, except for the ``DoubtWarning`` about captured data that
         has changed.
@@ -327,4 +326,4 @@ def _warn_of_takeover(namespace: str) -> None:
         f'if you intended this, pass namespace="{namespace}"; otherwise, pass {SEPARATE_NAMESPACE}, '
         f"and stop the eviction with: ALTER NAMESPACE {in_quotes(namespace)} SET (evict = FALSE)"
     )
-    advise(errors.DoubtWarning(f"{message}\nHINT: {hint}"))
+    emit(errors.DoubtWarning(f"{message}\nHINT: {hint}"))

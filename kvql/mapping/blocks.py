@@ -17,6 +17,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
+from kvql.support.warning import emit
 
 if TYPE_CHECKING:
     from kvql import ast
@@ -49,7 +50,7 @@ class Block:
     read_only = False
     has_written = False
     is_bypassed = False
-    """Whether another task of the thread has written outside this transaction. In 0.5.0, it was a part of it."""
+    """Whether another task of the thread has written outside this transaction."""
     savepoint: ast.Name | None = None
     is_in_loop = True
     """False for a transaction that began outside an event loop."""
@@ -178,9 +179,7 @@ class Held:
 
 
 def warn(message: str, category: type[Warning] = errors.TransactionWarning) -> None:
-    from kvql.support.warning import advise
-
-    advise(category(message))
+    emit(category(message))
 
 
 def undone_error() -> errors.Error:

@@ -10,13 +10,14 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.language.names import in_quotes, listed
-from kvql.mapping.coding import Holder, Outdated, Place, is_reading_result
+from kvql.mapping.coding import Holder, Outdated, Place
 from kvql.mapping.defaults import dump_with_defaults
 from kvql.mapping.drift import statements
 from kvql.mapping.drift.changes import Change, changes_in, confirmed, renames_in
 from kvql.mapping.drift.detection import Difference, Mismatch, Step, fast_check, has_classes, mismatches
 from kvql.mapping.layouts import Layout, Name
 from kvql.mapping.libraries import MISFITS
+from kvql.support.warning import emit
 from kvql.values import Json
 
 _WARNINGS_MAX: Final = 20
@@ -55,7 +56,7 @@ class DriftMonitor:
 
     def check(self, stored: Json, value: Any, key: str) -> None:
         """Warn if the document that gave ``value`` has other fields. For a memoized result, raise ``Outdated``."""
-        is_result = self._place.holder is Holder.RESULT or is_reading_result.get()
+        is_result = self._place.holder is Holder.RESULT
         ignored = self._harmless if is_result else self._harmless | self._reported
         document = stored.load()
         found = list(mismatches(document, self._layout))
@@ -137,8 +138,6 @@ class DriftMonitor:
         return [one for one in changes if statements.changes_columns(one, self._place)] or changes
 
     def _warn(self, changes: list[Change], key: str) -> None:
-        from kvql.support.warning import advise
-
         changes = self._first_step(changes)
         subject = self._place.subject(key)
         message = f"{subject} has different fields from {self._class_name}: {_consequences(changes)}"
@@ -150,7 +149,7 @@ class DriftMonitor:
             return
         self._reported = before | names
         try:
-            advise(warning)
+            emit(warning)
         except errors.DoubtWarning:  # a program that makes this warning an error wants every such read to fail
             self._reported = before
             raise

@@ -134,17 +134,30 @@ def test_invalid_index_names_in_a_released_export_are_replaced(load):
     assert [text.split()[2] for text in shown(load.con, "main")[1:]] == ["t_a_b_idx1", "t_a_b_idx", "t_a_b_idx2"]
 
 
-def test_released_clients_find_the_definition_in_an_export(load):
-    """They ignore the member ``parts``, so what they read is also what their own exports contain."""
+def test_an_export_from_release_0_7_keeps_its_definition(load):
+    members = {
+        "options": {"keys": "text"},
+        "fields": {"id": "bigint NOT NULL DEFAULT nextval('order_no')", "n": "int NOT NULL", "boss": "bigint"},
+        "indexes": {"by_boss": "(boss)"},
+        "table": {
+            "table": "orders",
+            "constraints": {
+                "orders_pkey": "PRIMARY KEY (id)",
+                "orders_boss_fkey": "FOREIGN KEY (boss) REFERENCES orders (id)",
+            },
+            "generated": {"id": "SERIAL", "n": "GENERATED ALWAYS AS IDENTITY"},
+            "sequences": {"id": "order_no START WITH 500 RESTART WITH 501", "n": "line_no RESTART WITH 2"},
+            "keyed": True,
+        },
+    }
     con = load.con
     con.executescript(ORDERS)
     wanted = [text for text in shown(con, "orders") if not text.startswith("COMMENT")]
-    first, _, rest = (load.folder / "a.kvql").read_text().partition("\n")
-    members = json.loads(first.partition(": ")[2])
-    del members["parts"]
-    (load.folder / "a.kvql").write_text(f"-- kvql namespace: {json.dumps(members)}\n{rest}")
+    row = 'UPSERT 000000000500 {"id": 500, "n": 1};'
+    (load.folder / "a.kvql").write_text(f"-- kvql namespace: {json.dumps(members)}\n{row}\n")
     con.executescript("DROP TABLE orders; IMPORT FROM 'a.kvql' INTO orders")
     assert shown(con, "orders") == wanted
+    assert con.execute("INSERT INTO orders DEFAULT VALUES RETURNING id, n").fetchall() == [(501, 2)]
 
 
 @pytest.mark.long

@@ -306,16 +306,10 @@ async def test_asyncio(target):
         assert 'UPDATE "mail" SET job.' in doubts_of(lambda: job.value)[0]
 
 
-class CountingCache(kvql.Cache):
-    def get(self, key, default=None):
-        return super().get(key, default)
-
-
-@pytest.mark.parametrize("cache_class", [kvql.Cache, CountingCache])
-def test_a_memoized_result_with_other_fields_is_a_miss(tmp_path, cache_class):
+def test_a_memoized_result_with_other_fields_is_a_miss(tmp_path):
     calls = []
     for cls, result in [(OLD, OLD(1, "a")), (NEW, NEW(1, "b")), (NEW, NEW(1, "b"))]:
-        with cache_class(tmp_path, type=cls) as cache, warnings.catch_warnings():
+        with kvql.Cache(tmp_path, type=cls) as cache, warnings.catch_warnings():
             warnings.simplefilter("error", kvql.DoubtWarning)
             warnings.simplefilter("ignore", kvql.CacheWarning)  # the named function has captured other data
             assert cache.memoize(name="f")(lambda result=result: calls.append(1) or result)() == result
@@ -371,9 +365,10 @@ class Event:
 )
 def test_a_write_does_not_trust_equality(kind, value, reason):
     with kvql.open(":memory:", type=kind) as store:
-        [message] = doubts_of(lambda: store.update(a=value, b=value))
-        assert reason in message
-        assert len(store) == 2
+        with pytest.raises(kvql.DataError) as caught:
+            store.update(a=value, b=value)
+        assert reason in caught.value.message
+        assert len(store) == 0
 
 
 @pytest.mark.parametrize("others", [{}, {"price": Decimal("0.1234567890123456789010"), "data": b"x'61'"}])
