@@ -229,6 +229,9 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
             self._set_coding(*state[5:])
         self._set_up(*state[:4])  # the pickles of earlier releases have no encoder and decoder
         self._kvql_name_columns()
+        converter = self._kvql_coding_for(None).converter
+        if converter is not None and not converter.place.name:  # the pickles of 0.7.0 lack the table's columns
+            self._create_namespace()
         if state[4:] and state[4] is not None:
             self._add_replica(state[4])  # the first read loads it
 

@@ -3,8 +3,7 @@
 import shutil
 import subprocess
 import sys
-import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 
 import pytest
@@ -137,7 +136,7 @@ def test_an_explicit_lock_keeps_other_processes_from_writing(folder):
     with kvql.connect(folder, autocommit=True) as con, other_process(folder) as other, ThreadPoolExecutor() as pool:
         con.execute("BEGIN IMMEDIATE")
         waiting = pool.submit(other, "UPDATE words SET value = value * 10 WHERE key = 'apples'")
-        time.sleep(0.2)
+        assert not wait([waiting], timeout=0.2).done
         con.execute("UPDATE words SET value = value + 1 WHERE key = 'apples'")
         con.execute("COMMIT")
         assert waiting.result() == "done"

@@ -194,8 +194,8 @@ def _as_declared(name: str, record: Namespace, tables: Mapping[str, Namespace]) 
 
 
 def _index(printer: Printer, index: Index) -> str:
-    """Return an index as released clients read it: without the clauses that are only shown, and with ``value.key`` for
-    a column called so."""
+    """Return the parts of an index that affect queries, with ``value.key`` for a column called key. SHOW CREATE TABLE
+    has the clauses that KVQL only preserves, such as INCLUDE."""
     declared = {field.name for field in printer.record.fields}
     paths = [(VALUE, *path) if path and path[0] in declared and path[0] in RESERVED else path for path in index.paths]
     plain = Index(index.name, tuple(paths), condition=index.condition, postgres=index.postgres)
