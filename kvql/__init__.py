@@ -79,8 +79,8 @@ if TYPE_CHECKING:
     from kvql.cache.store import Cache as Cache
     from kvql.dbapi import *  # noqa: F403 - the names in ``_HOME``
     from kvql.errors import CacheWarning as CacheWarning
-    from kvql.errors import DoubtWarning as DoubtWarning
     from kvql.errors import ReplicaWarning as ReplicaWarning
+    from kvql.errors import ResultWarning as ResultWarning
     from kvql.errors import RollbackWarning as RollbackWarning
     from kvql.errors import SlipWarning as SlipWarning
     from kvql.errors import TransactionWarning as TransactionWarning
@@ -118,7 +118,7 @@ _HOME: Final = {
         "TimestampFromTicks STRING BINARY NUMBER DATETIME ROWID Watch Event Position",
         "kvql.errors": "Warning Error InterfaceError DatabaseError DataError OperationalError IntegrityError "
         "InternalError ProgrammingError NotSupportedError KeyNotFound SlipWarning "
-        "CacheWarning DoubtWarning ReplicaWarning RollbackWarning TransactionWarning",
+        "CacheWarning ResultWarning ReplicaWarning RollbackWarning TransactionWarning",
         "kvql.mapping.queues.batches": "JobBatch",
         "kvql.mapping.queues.jobs": "Queue Job",
         "kvql.mapping.store": "open Store",

@@ -230,7 +230,7 @@ class Warning(Exception):
     """The class for important messages to the user that are not errors. PEP 249 requires it."""
 
 
-class DoubtWarning(Warning, UserWarning):
+class ResultWarning(Warning, UserWarning):
     """An operation succeeded, but its result may not be what you intended.
 
     For example, rows of a file were rejected, a name looks misspelled, or KVQL can't prove that an undo was complete.

@@ -7,16 +7,16 @@ import warnings
 
 import pytest
 
-from kvql.errors import CacheWarning, DoubtWarning, TransactionWarning
+from kvql.errors import CacheWarning, ResultWarning, TransactionWarning
 
-CHECKED = (CacheWarning, DoubtWarning, TransactionWarning)
+CHECKED = (CacheWarning, ResultWarning, TransactionWarning)
 """Other warnings depend on the Python version, on background threads or on the garbage collector. Failing on those
 would make tests flaky, so pytest only lists them."""
 
 
 def _repeats_a_notice(warning):
     """Return whether a warning repeats a notice of severity WARNING. Many tests cause these, and check the notice."""
-    return isinstance(warning, DoubtWarning) and warning.severity == "WARNING"
+    return isinstance(warning, ResultWarning) and warning.severity == "WARNING"
 
 
 @pytest.fixture(autouse=True)

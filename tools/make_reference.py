@@ -14,7 +14,7 @@ import sys
 import warnings
 from pathlib import Path
 
-from kvql.errors import DoubtWarning
+from kvql.errors import ResultWarning
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "server"), str(ROOT / "shell")]
@@ -47,7 +47,7 @@ def drifted(files: dict[Path, str]) -> list[str]:
 
 
 def main(arguments: list[str]) -> int:
-    warnings.simplefilter("ignore", DoubtWarning)  # some examples show such notices
+    warnings.simplefilter("ignore", ResultWarning)  # some examples show such notices
     if arguments not in ([], ["--check"]):
         print(__doc__, file=sys.stderr)
         return 2

@@ -72,7 +72,7 @@ def test_an_undo_reports_the_orders_that_used_a_wrong_discount(shop):
     shop.settings["discount_percent"] = 90
     mistake = shop.settings.history("discount_percent")[-1].revision
     shop.place("during", **TEA)
-    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake"):
+    with pytest.warns(kvql.ResultWarning, match="computed from the mistake"):
         shop.settings.undo(mistake)
     shop.place("after", **TEA)
     with shop.orders.connection() as con:

@@ -110,7 +110,7 @@ class AsyncCursor:
     def notices(self) -> list[Notice]:
         """The statement's notices, each with a ``message``, a ``hint`` and a ``severity``.
 
-        A severity of WARNING means that the result may be wrong. Such a notice is also emitted as a ``DoubtWarning``.
+        A severity of WARNING means that the result may be wrong. Such a notice is also emitted as a ``ResultWarning``.
         """
         return [] if self._result is None else self._result.notices
 

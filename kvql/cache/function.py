@@ -194,5 +194,5 @@ class Function:
         with suppress(IndexError):  # another thread has taken the last one
             while self.warnings:
                 subject, message = self.warnings.pop(0)
-                category = errors.DoubtWarning if subject == "capture" else errors.CacheWarning
+                category = errors.ResultWarning if subject == "capture" else errors.CacheWarning
                 emit(category(message))

@@ -255,7 +255,7 @@ class Cache(Store[V, K]):
         cache. If you can't create or write to them, results are still cached, under keys that include a digest of the
         code. Their names start with the cache's name. Only copy or drop them together with the cache.
 
-        All these warnings are of the class ``CacheWarning``, except for the ``DoubtWarning`` about captured data that
+        All these warnings are of the class ``CacheWarning``, except for the ``ResultWarning`` about captured data that
         has changed.
         """
         if callable(cast(object, ttl)):
@@ -326,4 +326,4 @@ def _warn_of_takeover(namespace: str) -> None:
         f'if you intended this, pass namespace="{namespace}"; otherwise, pass {SEPARATE_NAMESPACE}, '
         f"and stop the eviction with: ALTER NAMESPACE {in_quotes(namespace)} SET (evict = FALSE)"
     )
-    emit(errors.DoubtWarning(f"{message}\nHINT: {hint}"))
+    emit(errors.ResultWarning(f"{message}\nHINT: {hint}"))

@@ -116,7 +116,7 @@ class CancelledPops:
         except errors.Error as e:
             for key, _ in popped.rows:
                 message = f"a cancelled POP could not return its item to {shorten(key)}: {e.message}"
-                emit(errors.DoubtWarning(message))
+                emit(errors.ResultWarning(message))
             return e.sqlstate == errors.NO_TRANSACTION  # see ``fence``
         else:
             return True

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kvql.errors import DOUBTS, SLIP, DoubtWarning, SlipWarning
+from kvql.errors import DOUBTS, SLIP, ResultWarning, SlipWarning
 from kvql.result import Notice
 from kvql.support.warning import emit
 
@@ -16,6 +16,6 @@ def warn(notices: Sequence[Notice]) -> None:
         if notice.sqlstate == SLIP:
             emit(SlipWarning(message))
         elif notice.severity == "WARNING" or notice.sqlstate in DOUBTS:
-            warning = DoubtWarning(message)
+            warning = ResultWarning(message)
             warning.severity = notice.severity
             emit(warning)

@@ -55,7 +55,7 @@ def take_value_limit(target: Target, options: dict[str, Any]) -> int | None:
 
 
 def warn_of_no_effect(option: str, reason: str) -> None:
-    emit(errors.DoubtWarning(f"{option} has no effect {reason}"))
+    emit(errors.ResultWarning(f"{option} has no effect {reason}"))
 
 
 def warn_of_unused(target: Target, options: Mapping[str, Any]) -> None:

@@ -370,7 +370,7 @@ class Pairs(ABC, OfTypes[V, K]):
         rows = self._remove_pair(key, self.__value_column)
         if rows and resembles_summary(to_python(rows[0][0])):
             emit(
-                errors.DoubtWarning(
+                errors.ResultWarning(
                     f"pop() deleted the whole collection {shorten(text)}; use pull() to remove one value"
                 )
             )
@@ -422,7 +422,9 @@ class Pairs(ABC, OfTypes[V, K]):
             return default
         try:
             return self._value_for(text, rows[0][1], Holder.LIST)
-        except errors.DoubtWarning as e:  # a filter has turned it into an exception, so the caller doesn't get the item
+        except (
+            errors.ResultWarning
+        ) as e:  # a filter has turned it into an exception, so the caller doesn't get the item
             self._rows("PUSH ? ?", [text, rows[0][1]])
             e.add_note("the item was moved to the end of its list")
             raise
@@ -567,7 +569,7 @@ class Pairs(ABC, OfTypes[V, K]):
 
         if "ttl" in more and not (type(other) is tuple and not other):  # update(ttl=1) can only mean a key
             message = 'update() stores a key called "ttl", and sets no time to live'
-            emit(errors.DoubtWarning(f"{message}; to let pairs expire, call set(key, value, ttl=…) for each one"))
+            emit(errors.ResultWarning(f"{message}; to let pairs expire, call set(key, value, ttl=…) for each one"))
         if isinstance(other, Pairs):
             other = [item for item in other._items()]  # noqa: RUF100, C416 - a call of list cannot await
         pairs = dict(other).items() if hasattr(other, "keys") else other
@@ -609,7 +611,7 @@ class Pairs(ABC, OfTypes[V, K]):
         except errors.DataError as e:
             if not self._value_encoding:
                 raise
-            emit(errors.DoubtWarning(f"{e.message}; history() returns the raw value instead"))
+            emit(errors.ResultWarning(f"{e.message}; history() returns the raw value instead"))
             return to_python(stored)
 
     def undo(
@@ -776,7 +778,7 @@ def _check_value(key: str, value: object, encoder: object) -> None:
         )
     if encoder is unchanged and isinstance(value, tuple):
         message = "a tuple will be read back as a list; to preserve tuples, open the store with type= or pickle=True"
-        emit(errors.DoubtWarning(message))
+        emit(errors.ResultWarning(message))
 
 
 def _not_a_number(key: str) -> errors.Error:

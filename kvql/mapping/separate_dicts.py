@@ -59,7 +59,7 @@ def check_write(backend: object, places: Places) -> None:
         # a thread can inherit the context, but no transaction covers it, so ``store.open`` wouldn't help
         is_around = transaction.thread == threading.get_ident()
         if is_around and transaction.backend_id != id(backend) and not places.isdisjoint(transaction.places):
-            emit(errors.DoubtWarning(_WARNING))
+            emit(errors.ResultWarning(_WARNING))
             return
 
 

@@ -115,11 +115,11 @@ def open(
       when it couldn't be read back. In a table, it is also left out if the field has no column, or if the field has
       ``init=False`` and its column has a default.
     - If a stored document has other fields than the class, unknown fields are ignored and missing ones get their
-      defaults. You get one ``DoubtWarning`` for each such difference, with a statement that migrates the data.
+      defaults. You get one ``ResultWarning`` for each such difference, with a statement that migrates the data.
     - If the namespace is a table, each field is stored in the column of the same name. Times come back from a
-      ``timestamp`` or ``timestamptz`` column in UTC, so storing a naive datetime gives a ``DoubtWarning``. To get naive
-      datetimes back, declare the field as ``Annotated[datetime, msgspec.Meta(tz=False)]``, or as ``NaiveDatetime`` in
-      a pydantic model.
+      ``timestamp`` or ``timestamptz`` column in UTC, so storing a naive datetime gives a ``ResultWarning``. To get
+      naive datetimes back, declare the field as ``Annotated[datetime, msgspec.Meta(tz=False)]``, or as
+      ``NaiveDatetime`` in a pydantic model.
     - Reading a value that doesn't fit the class raises an error (22P02), and leaves the value in the store. ``history``
       returns such values unconverted.
 
@@ -293,7 +293,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         another thread, even one started by ``asyncio.to_thread``.
 
         It covers the dicts from ``open`` too, but not those from another call of ``kvql.open``. Writing through such a
-        dict inside the block emits a ``DoubtWarning``, unless the transaction is read-only.
+        dict inside the block emits a ``ResultWarning``, unless the transaction is read-only.
 
         If the block awaits anything, prefer ``kvql.aio.open``, which doesn't have these limitations:
 

@@ -105,7 +105,7 @@ class Converter:
         """Warn once about each field, however many items of a list have it."""
         subject = phrases.without_indexes(message)
         if subject not in self._doubts:
-            emit(errors.DoubtWarning(message))
+            emit(errors.ResultWarning(message))
             self._doubts.add(subject)  # not if the warning is an error, because then every such write must fail
 
     def decode(self, stored: Any, key: str = "") -> Any:

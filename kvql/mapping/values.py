@@ -155,7 +155,7 @@ def warn_of_numeric_key(compared: list[ast.Expression], parameters: Any) -> None
                 value = parameters[operand.name]
         if any(map(is_number, value if isinstance(value, list | tuple) else [value])):
             message = "find() compares key with a number, but keys are stored as strings"
-            emit(errors.DoubtWarning(f"{message}; to look up keys, use get() or get_many()"))
+            emit(errors.ResultWarning(f"{message}; to look up keys, use get() or get_many()"))
             return
 
 

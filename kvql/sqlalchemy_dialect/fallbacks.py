@@ -38,7 +38,7 @@ def execute(run: Callable[[str], Any], statement: str, connection: Any, compiled
         run_with_matching_target(unlocked)
     elif (refusal := _attempt(run_with_matching_target, statement, connection, _LOCK_REFUSALS)) is not None:
         run_with_matching_target(unlocked)
-        emit(errors.DoubtWarning(f"with_for_update() has locked no rows: {refusal.message}"))
+        emit(errors.ResultWarning(f"with_for_update() has locked no rows: {refusal.message}"))
 
 
 def _without(statement: str, parts: Collection[str]) -> str:

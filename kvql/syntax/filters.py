@@ -58,7 +58,7 @@ def filter_tables(tree: _N, function: _Function, *, namespace: str = "main", str
     condition's columns without a table name. Inside a subquery, put the table's name before them.
 
     By default, the function is called for the same tables as in ``replace_tables``. Anything that remains unfiltered,
-    such as GET, SHOW DIFF or the target of a write, causes a ``DoubtWarning``.
+    such as GET, SHOW DIFF or the target of a write, causes a ``ResultWarning``.
 
     With ``strict=True``, the targets of UPDATE and DELETE are filtered too. Anything that can't be confined to the
     matching rows, such as an assignment to a column in the condition, raises ``NotSupportedError`` (0A000).
@@ -70,7 +70,7 @@ def filter_tables(tree: _N, function: _Function, *, namespace: str = "main", str
         )
     made: _N = filterer.part(tree, Scope())
     for warning in filterer.warnings:
-        emit(errors.DoubtWarning(warning))
+        emit(errors.ResultWarning(warning))
     return made
 
 

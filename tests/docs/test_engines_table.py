@@ -105,7 +105,7 @@ def read_committed(one, other, case):
     if warns:
         server = case.servers[0]
         con = kvql.connect(server.url, password=PASSWORD, ca=str(server.ca), isolation="read committed")
-        with con, pytest.warns(kvql.DoubtWarning, match="READ COMMITTED is not supported"):
+        with con, pytest.warns(kvql.ResultWarning, match="READ COMMITTED is not supported"):
             con.execute("UPDATE t SET n = 12")
 
 

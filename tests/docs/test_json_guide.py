@@ -50,7 +50,7 @@ def test_the_statements_of_the_help_find_or_change_something(orders):
         assert answer(orders, statement) not in ([], documents), statement
 
 
-@pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 @pytest.mark.long
 def test_an_item_goes_back_beside_a_later_change_of_its_array(orders):
     before = orders.last_revision

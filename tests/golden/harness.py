@@ -30,7 +30,7 @@ from pathlib import Path
 from typing import Any
 
 from kvql import ast
-from kvql.errors import DoubtWarning, Error
+from kvql.errors import Error, ResultWarning
 from kvql.result import Result, ResultColumn
 from kvql.values import Json
 
@@ -177,7 +177,7 @@ def through_api(script: Script, connect: Callable[[str], Any]) -> list[Block]:
                 open_sessions[session] = connect(session)
             # Each of these warnings is also a notice, which the transcript has to expect. They are ignored out here
             # so that the release check, which wraps _execute, can still record them.
-            with warnings.catch_warnings(action="ignore", category=DoubtWarning):
+            with warnings.catch_warnings(action="ignore", category=ResultWarning):
                 block = _execute(open_sessions[session], text, parameters)
             block.errors = script.named(block.errors, before)
             if script.sessions:

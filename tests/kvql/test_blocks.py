@@ -244,7 +244,7 @@ def test_retries_warn_where_the_turn_cannot_help(tmp_path):
         ):
             store["n"] = 1
         warns = pytest.warns(TransactionWarning, match="runs only once")
-        doubts = pytest.warns(kvql.DoubtWarning, match="not part of the open transaction")
+        doubts = pytest.warns(kvql.ResultWarning, match="not part of the open transaction")
         with doubts, warns, pytest.raises(kvql.Error) as caught, store.transaction(retries=3):
             store["n"] += other.incr("n")
         assert (caught.value.sqlstate, store["n"]) == ("40001", 2)

@@ -64,13 +64,13 @@ def test_a_namespace_that_does_not_evict_is_refused(tmp_path):
 
 def test_a_new_cache_warns_if_it_takes_over_the_namespace_in_the_url(tmp_path):
     url = f"kvql+file:{tmp_path}?ns=shop"
-    with pytest.warns(kvql.DoubtWarning, match='namespace shop .* can be evicted.*\nHINT: .*namespace="cache"'):
+    with pytest.warns(kvql.ResultWarning, match='namespace shop .* can be evicted.*\nHINT: .*namespace="cache"'):
         kvql.Cache(url).close()
 
 
 def test_following_the_hint_about_a_takeover_keeps_the_data(tmp_path):
     url = f"kvql+file:{tmp_path}?ns=order"
-    with pytest.warns(kvql.DoubtWarning) as caught:
+    with pytest.warns(kvql.ResultWarning) as caught:
         kvql.Cache(url).close()
     with kvql.open(url) as store:
         store["o1"] = 5
@@ -83,7 +83,7 @@ def test_following_the_hint_about_a_takeover_keeps_the_data(tmp_path):
 
 def test_a_namespace_that_is_meant_as_a_cache_gets_no_warning(tmp_path):
     url = f"kvql+file:{tmp_path}?ns="
-    with warnings.catch_warnings(action="error", category=kvql.DoubtWarning):
+    with warnings.catch_warnings(action="error", category=kvql.ResultWarning):
         kvql.Cache(url + "sessions", namespace="sessions").close()
         kvql.Cache(url + "sessions").close()  # it is already a cache
         kvql.Cache(url + "pagecache").close()

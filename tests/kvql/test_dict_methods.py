@@ -184,7 +184,7 @@ async def test_half_of_a_nested_block_is_never_committed(tasks_store, monkeypatc
 def test_undo_merges_an_incr_with_a_codec(encoder, decoder):
     with kvql.open(":memory:", encoder=encoder, decoder=decoder) as store:
         assert [store.incr("n", by) for by in (10, 100, 1)] == [10, 110, 111]
-        with pytest.warns(kvql.DoubtWarning, match="computed from the mistake"):
+        with pytest.warns(kvql.ResultWarning, match="computed from the mistake"):
             store.undo(store.history("n")[1].revision, on_conflict="merge")
         assert store["n"] == 11
 
@@ -194,8 +194,8 @@ def test_undo_warns_of_a_pair_that_it_cannot_merge():
         for by in (10, 100, 1):
             store.incr("n", by)
         with (
-            pytest.warns(kvql.DoubtWarning, match="computed from the mistake"),
-            pytest.warns(kvql.DoubtWarning, match="1 pair may still be wrong"),
+            pytest.warns(kvql.ResultWarning, match="computed from the mistake"),
+            pytest.warns(kvql.ResultWarning, match="1 pair may still be wrong"),
         ):
             assert store.undo(store.history("n")[1].revision, on_conflict="merge") == 0
 

@@ -126,7 +126,7 @@ def doubts_of(run: Any, *arguments: Any) -> int:
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         run(*arguments)
-    return sum(one.category is kvql.DoubtWarning for one in caught)
+    return sum(one.category is kvql.ResultWarning for one in caught)
 
 
 @pytest.mark.parametrize("filler", ["PUT k{} 1;", "PUT k{} 1 TTL 1h;"])

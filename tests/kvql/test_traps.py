@@ -197,7 +197,7 @@ def test_a_misspelt_setting_warns(name):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("error::kvql.DoubtWarning")
+@pytest.mark.filterwarnings("error::kvql.ResultWarning")
 def test_an_expired_pair_of_an_old_snapshot_warns(target):
     queries = ["GET token", "GET token, k1", "HAS token", "COUNT", "SHOW KEYS", "SELECT count(*) FROM main"]
     queries += ["SELECT * FROM main", "SELECT sum(value) FROM main", "SELECT value FROM main WHERE key >= 't'"]
@@ -217,10 +217,10 @@ def test_an_expired_pair_of_an_old_snapshot_warns(target):
         ends = con.execute("SELECT key.expires_at WHERE key = 'token'").fetchone()[0].timestamp()
         time.sleep(max(0, ends - time.time()) + 0.05)
         for query in queries:
-            with pytest.warns(kvql.DoubtWarning, match="expired"):
+            with pytest.warns(kvql.ResultWarning, match="expired"):
                 con.execute(query).fetchall()
         for _ in range(4):
-            with pytest.warns(kvql.DoubtWarning, match="expired"):
+            with pytest.warns(kvql.ResultWarning, match="expired"):
                 assert con.get("token") == 1
             assert con.get("k1") == 1
         con.rollback()

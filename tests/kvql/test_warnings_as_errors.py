@@ -13,7 +13,7 @@ from kvql.result import Notice, WarningNotice
 
 
 @contextmanager
-def raising(category=kvql.DoubtWarning, match=None):
+def raising(category=kvql.ResultWarning, match=None):
     with warnings.catch_warnings(action="error"), pytest.raises(category, match=match):
         warnings.simplefilter("ignore", ResourceWarning)  # for the garbage of earlier tests
         yield
@@ -23,8 +23,8 @@ def raising(category=kvql.DoubtWarning, match=None):
     ("notice", "category"),
     [
         (Notice("look", "here", errors.SLIP), kvql.SlipWarning),
-        (Notice("look", "here", errors.DOUBT), kvql.DoubtWarning),
-        (WarningNotice("look", "here"), kvql.DoubtWarning),
+        (Notice("look", "here", errors.DOUBT), kvql.ResultWarning),
+        (WarningNotice("look", "here"), kvql.ResultWarning),
     ],
 )
 def test_a_notice_follows_the_filters(notice, category):
@@ -104,10 +104,10 @@ def test_the_report_of_a_forgotten_transaction_never_interrupts_another_one(tmp_
         forgotten.execute("SELECT count(*) FROM main").fetchall()
         for number in range(200):
             try:
-                with warnings.catch_warnings(action="error", category=kvql.DoubtWarning), store.transaction():
+                with warnings.catch_warnings(action="error", category=kvql.ResultWarning), store.transaction():
                     store["a"] = f"{number:100000}"
                     store["b"] = number
-            except kvql.DoubtWarning:
+            except kvql.ResultWarning:
                 raised += 1
             assert int(store["a"]) == store["b"]
         assert (raised, store["b"]) == (1, 199)

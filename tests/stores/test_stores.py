@@ -96,7 +96,7 @@ def test_commits_without_facts_are_undone_and_erased(tmp_path: Path) -> None:
         assert "may be earlier versions" in doubt.message
 
 
-@pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 def test_commits_without_reads_have_read_everything(tmp_path: Path) -> None:
     folder = shutil.copytree(HERE / "format-13" / "store", tmp_path / "store")
     with kvql.connect(folder, autocommit=True) as connection:
@@ -112,7 +112,7 @@ def test_commits_without_reads_have_read_everything(tmp_path: Path) -> None:
         assert not connection.execute("SELECT * FROM HISTORY OF guests").fetchall()
 
 
-@pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 @pytest.mark.parametrize("kind", ["store", "backup"])
 def test_commits_without_read_digests_are_undone_and_purged(kind: str, tmp_path: Path) -> None:
     folder = shutil.copytree(HERE / "format-14" / kind, tmp_path / "store")

@@ -10,10 +10,10 @@ TESTS = """
 import warnings, kvql, pytest
 
 def test_unexpected():
-    warnings.warn(kvql.DoubtWarning("a doubt"))
+    warnings.warn(kvql.ResultWarning("a doubt"))
 
 def test_expected():
-    with pytest.warns(kvql.DoubtWarning):
+    with pytest.warns(kvql.ResultWarning):
         test_unexpected()
 
 def test_recorded(recwarn):

@@ -23,7 +23,7 @@ def differences(script: harness.Script) -> list[str]:
 
 def main(step: int = 1) -> bool:
     sys.stdout.reconfigure(encoding="utf-8")
-    warnings.simplefilter("ignore", kvql.DoubtWarning)
+    warnings.simplefilter("ignore", kvql.ResultWarning)
     scripts = [script for script in map(harness.read, harness.scripts()) if not script.server][::step]
     passed = 0
     for script in scripts:

@@ -141,7 +141,7 @@ class DriftMonitor:
         changes = self._first_step(changes)
         subject = self._place.subject(key)
         message = f"{subject} has different fields from {self._class_name}: {_consequences(changes)}"
-        warning = errors.DoubtWarning(f"{message}\nHINT: {self._hint(changes, key)}")
+        warning = errors.ResultWarning(f"{message}\nHINT: {self._hint(changes, key)}")
         before = self._reported
         names = {(one.mismatch.record, name) for one in changes for name in (one.old, one.new) if name is not None}
         # perhaps another thread was faster, or these changes must be made before the others
@@ -150,7 +150,7 @@ class DriftMonitor:
         self._reported = before | names
         try:
             emit(warning)
-        except errors.DoubtWarning:  # a program that makes this warning an error wants every such read to fail
+        except errors.ResultWarning:  # a program that makes this warning an error wants every such read to fail
             self._reported = before
             raise
         self._warnings += 1

@@ -56,7 +56,7 @@ def test_taking_over_the_namespace_in_the_location_warns(tmp_path):
     url = f"kvql+file:{tmp_path}?ns=shop"
     backend = kvql.django.Cache(url, {})
     try:
-        with pytest.warns(kvql.DoubtWarning, match="namespace shop .* can be evicted"):
+        with pytest.warns(kvql.ResultWarning, match="namespace shop .* can be evicted"):
             backend.set("a", 1)
     finally:
         kvql.django._close(backend._settings)

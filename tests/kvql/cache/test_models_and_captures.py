@@ -84,11 +84,11 @@ edited_price.__qualname__ = price.__qualname__
 def run(folder, *functions, **options):
     """Act like one run of a program, and return its warnings."""
     with kvql.Cache(folder) as cache, warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always", kvql.DoubtWarning)
+        warnings.simplefilter("always", kvql.ResultWarning)
         for function in functions:
             memoized = cache.memoize(**options)(function)
             assert memoized("tea") == memoized("tea")
-    return [str(one.message) for one in caught if one.category is kvql.DoubtWarning]
+    return [str(one.message) for one in caught if one.category is kvql.ResultWarning]
 
 
 @pytest.mark.parametrize("limited", [limited_by_state, limited_by_constant])

@@ -44,7 +44,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.mark.parametrize("text", DOUBTFUL)
 def test_a_doubt_is_a_warning_and_ends_a_strict_script(text: str, folder: Path, capsys: Any) -> None:
-    with kvql.connect(":memory:", files=folder) as con, pytest.warns(kvql.DoubtWarning, match=DOUBTFUL[text]) as told:
+    with kvql.connect(":memory:", files=folder) as con, pytest.warns(kvql.ResultWarning, match=DOUBTFUL[text]) as told:
         con.executescript(f"{PAIRS}; {text}; COUNT")
     assert [one.filename for one in told] == [__file__]
 
@@ -75,7 +75,7 @@ def test_a_strict_script_does_not_use_a_bad_file(folder: Path) -> None:
 async def test_the_severity_is_on_the_wire(target: dict[str, Any]) -> None:
     async with kvql.aio.connect(**target) as con:
         await con.execute(PAIRS)
-        with pytest.warns(kvql.DoubtWarning, match="1 row skipped"):
+        with pytest.warns(kvql.ResultWarning, match="1 row skipped"):
             (notice,) = (await con.execute("SELECT key WHERE total > 0")).notices
     message, _, sqlstate = notice
     assert (notice.severity, message, sqlstate) == ("WARNING", "1 row skipped: total is TEXT", "00000")
@@ -84,14 +84,14 @@ async def test_the_severity_is_on_the_wire(target: dict[str, Any]) -> None:
 def test_a_warning_names_a_field_that_needs_quotes() -> None:
     with kvql.connect(":memory:") as con:
         con.execute("""PUT a {"Fee Paid": "12,50"}, b {"Fee Paid": 30}""")
-        with pytest.warns(kvql.DoubtWarning, match='1 row skipped: "Fee Paid" is TEXT'):
+        with pytest.warns(kvql.ResultWarning, match='1 row skipped: "Fee Paid" is TEXT'):
             assert con.execute('SELECT key WHERE "Fee Paid" > 14').fetchall() == [("b",)]
 
 
 def test_a_large_result_warns_about_its_file_at_once(folder: Path) -> None:
     Path("large.csv").write_text(BAD + "5,50\n" * 5000)
     with kvql.connect(":memory:", files=folder) as con:
-        with pytest.warns(kvql.DoubtWarning, match="rejected"):
+        with pytest.warns(kvql.ResultWarning, match="rejected"):
             cursor = con.execute("SELECT * FROM 'large.csv'")
         with warnings.catch_warnings(action="error"):
             assert len(cursor.fetchall()) == 5003

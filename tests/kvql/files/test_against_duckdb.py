@@ -13,7 +13,7 @@ from kvql.errors import Reason
 from tests.repetitions import enough
 from tests.soak import columns
 
-pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")]
+pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::kvql.ResultWarning")]
 
 CLEAN = [
     "SELECT city, count(*), sum(price * qty), avg(price) FROM {o} GROUP BY city",

@@ -191,5 +191,5 @@ def test_types_and_notices_cross_the_network(tmp_path, server):
         for _ in range(5):
             cursor = con.execute("UPDATE untyped SET id = (id + 2) / ? WHERE zip = '01'", [2])
             assert [notice.reason for notice in cursor.notices] == [Reason.INTEGER_DIVISION]
-            with pytest.warns(kvql.DoubtWarning, match="numeric string was compared"):
+            with pytest.warns(kvql.ResultWarning, match="numeric string was compared"):
                 assert con.execute("SELECT id FROM untyped WHERE zip = ?", [1]).fetchall() == []

@@ -4,7 +4,7 @@ import gzip
 
 import pytest
 
-from kvql.errors import DoubtWarning
+from kvql.errors import ResultWarning
 
 SETTINGS = "host=db\nzones=a,b\nport=80\n"
 
@@ -40,10 +40,10 @@ def test_a_settings_file_is_known_by_its_name(load, name):
 
 
 def test_a_guess_with_one_column_gets_a_notice(load):
-    with pytest.warns(DoubtWarning, match="assumed to be a CSV file, but it has only one column"):
+    with pytest.warns(ResultWarning, match="assumed to be a CSV file, but it has only one column"):
         assert load(SETTINGS, name="a.txt").column("host=db") == ["zones=a,b", "port=80"]
     for statement in ("SELECT * FROM 'a.txt'", "DRY RUN IMPORT FROM 'a.txt'"):
-        with pytest.warns(DoubtWarning, match="only one column"):
+        with pytest.warns(ResultWarning, match="only one column"):
             load.con.execute(statement)
     assert "assumed" not in load(SETTINGS, "FORMAT csv", "a.txt").notices
     assert "assumed" not in load(SETTINGS, name="a.csv").notices

@@ -55,7 +55,7 @@ def test_a_row_can_set_the_sequence_of_its_own_table(con, tmp_path, sequence):
 def test_a_file_cannot_claim_another_sequence(con, tmp_path, name):
     con.execute(f"CREATE SEQUENCE {name}")
     append_setval(tmp_path, f"'{name}'")
-    with pytest.warns(kvql.DoubtWarning):
+    with pytest.warns(kvql.ResultWarning):
         con.execute("IMPORT FROM 'b.kvql' INTO b")
     assert con.execute("SELECT id FROM b").fetchall() == [(1,)]
     assert con.execute("SELECT nextval(?)", [name]).fetchall() == [(1,)]

@@ -10,7 +10,7 @@ import kvql
 from kvql.result import Result, WarningNotice, skip_notice
 from tests.kvql.files.importer import Importer
 
-pytestmark = pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 
 # as texts, each of these chooses a row that it would not choose as times
 WRONG = [
@@ -146,5 +146,5 @@ def test_the_shell_reports_a_new_table_beside_its_warning() -> None:
 def test_the_hint_for_an_expression() -> None:
     with kvql.connect(":memory:") as con:
         con.execute('PUT a {"at": "03/14/2026"}')
-        with pytest.warns(kvql.DoubtWarning, match=r"use to_date\(…, 'MM/DD/YYYY'\)"):
+        with pytest.warns(kvql.ResultWarning, match=r"use to_date\(…, 'MM/DD/YYYY'\)"):
             con.execute("SELECT key WHERE coalesce(at, '') > '2026-01-01'").fetchall()

@@ -149,18 +149,18 @@ def test_each_refusal_names_the_option_that_helps(target, opened):
     [{"max_bytes": 1000}, {"max_stale": 1}, {"floats": True, "type": int}, {"password": "x"}, {"sync": "interval"}],
 )
 def test_an_option_without_an_effect_warns(options):
-    with pytest.warns(kvql.DoubtWarning, match=f"{next(iter(options))} has no effect"):
+    with pytest.warns(kvql.ResultWarning, match=f"{next(iter(options))} has no effect"):
         kvql.open(":memory:", **options).close()
 
 
 def test_max_size_is_not_the_size_of_a_cache(tmp_path):
-    with pytest.warns(kvql.DoubtWarning, match="use max_bytes"):
+    with pytest.warns(kvql.ResultWarning, match="use max_bytes"):
         kvql.Cache(tmp_path, max_size=5).close()
 
 
 def test_a_tuple_warns_that_it_changes():
     with kvql.open(":memory:") as store:
-        with pytest.warns(kvql.DoubtWarning, match="pickle=True"):
+        with pytest.warns(kvql.ResultWarning, match="pickle=True"):
             store["a"] = (1, 2)
         assert store["a"] == [1, 2]
 

@@ -38,7 +38,7 @@ def doubts_of(work):
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         work()
-    assert all(one.category is kvql.DoubtWarning for one in caught)
+    assert all(one.category is kvql.ResultWarning for one in caught)
     return [str(one.message) for one in caught]
 
 
@@ -264,7 +264,7 @@ def test_the_warning_for_a_job_points_at_the_worker():
     with kvql.open(":memory:") as store:
         store.queue("mail", type=OLD).push(OLD(1, "a"))
         job = store.queue("mail", type=NEW).take()
-        with pytest.warns(kvql.DoubtWarning) as caught:
+        with pytest.warns(kvql.ResultWarning) as caught:
             assert job.value == NEW(1)
         assert [one.filename for one in caught] == [__file__]
 
@@ -273,9 +273,9 @@ def test_a_warning_that_is_an_error_stops_every_read():
     with kvql.open(":memory:", type=make("dataclass", n=int)) as store, warnings.catch_warnings():
         with store.connection() as con:
             con.execute("PUT a ?", [{"n": 1, "phone": "5"}])
-        warnings.simplefilter("error", kvql.DoubtWarning)
+        warnings.simplefilter("error", kvql.ResultWarning)
         for read in (store.get, store.pop, store.get):
-            with pytest.raises(kvql.DoubtWarning):
+            with pytest.raises(kvql.ResultWarning):
                 read("a")
         assert store.history("a")[0].value.n == 1  # old values can't be migrated
 
@@ -300,7 +300,7 @@ async def test_asyncio(target):
     async with kvql.aio.open(**target, type=OLD) as old, kvql.aio.open(**target, type=NEW) as new:
         await old.set("a", OLD(1, "5"))
         await old.queue("mail").push(OLD(1, "5"))
-        with pytest.warns(kvql.DoubtWarning, match="UPDATE .main. SET"):
+        with pytest.warns(kvql.ResultWarning, match="UPDATE .main. SET"):
             await new["a"]
         job = await new.queue("mail").take()
         assert 'UPDATE "mail" SET job.' in doubts_of(lambda: job.value)[0]
@@ -310,7 +310,7 @@ def test_a_memoized_result_with_other_fields_is_a_miss(tmp_path):
     calls = []
     for cls, result in [(OLD, OLD(1, "a")), (NEW, NEW(1, "b")), (NEW, NEW(1, "b"))]:
         with kvql.Cache(tmp_path, type=cls) as cache, warnings.catch_warnings():
-            warnings.simplefilter("error", kvql.DoubtWarning)
+            warnings.simplefilter("error", kvql.ResultWarning)
             warnings.simplefilter("ignore", kvql.CacheWarning)  # the named function has captured other data
             assert cache.memoize(name="f")(lambda result=result: calls.append(1) or result)() == result
     assert len(calls) == 2

@@ -92,7 +92,7 @@ def test_a_generated_column_is_read_without_a_class(plain):
     assert table(plain, GENERATED, Any)["a"] == {"n": 1, "twice": 2}
 
 
-@pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")  # the field itself has no column
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")  # the field itself has no column
 def test_a_generated_column_is_read_through_an_alias(plain):
     cls = make("pydantic", n=int, double=(int, pydantic.Field(0, validation_alias="twice")))
     assert table(plain, GENERATED, cls)["a"].double == 2

@@ -16,20 +16,20 @@ def store():
 
 
 def test_update_warns_that_ttl_is_a_key(store):
-    with pytest.warns(kvql.DoubtWarning, match='a key called "ttl"') as caught:
+    with pytest.warns(kvql.ResultWarning, match='a key called "ttl"') as caught:
         store.update({"b": 1}, ttl=60)
     assert (caught[0].filename, store["ttl"], store.ttl("b")) == (__file__, 60, None)
 
 
 @pytest.mark.parametrize(("condition", "parameters"), [("key = ?", [2]), ("KEY IN ('x', :n)", {"n": 2})])
 def test_find_warns_about_a_key_that_is_compared_with_a_number(store, condition, parameters):
-    with pytest.warns(kvql.DoubtWarning, match="compares key with a number") as caught:
+    with pytest.warns(kvql.ResultWarning, match="compares key with a number") as caught:
         assert list(store.find(condition, parameters)) == []
     assert caught[0].filename == __file__
 
 
 def test_other_calls_give_no_warning(store):
-    with warnings.catch_warnings(action="error", category=kvql.DoubtWarning):
+    with warnings.catch_warnings(action="error", category=kvql.ResultWarning):
         store.update(ttl=60)
         store.update({"ttl": 60}, other=1)
         assert len(list(store.find("key = ? AND n = ? AND key.version = 1", ["a", 2]))) == 1

@@ -16,7 +16,7 @@ import kvql.aio
 from kvql.client.base import BaseClient
 from tests.servers import ADMIN, PASSWORD, WAIT_S, Server, until, wait_until
 
-pytestmark = [pytest.mark.filterwarnings("error::kvql.DoubtWarning"), pytest.mark.xdist_group("store.open")]
+pytestmark = [pytest.mark.filterwarnings("error::kvql.ResultWarning"), pytest.mark.xdist_group("store.open")]
 SERVER = pytest.param("server", marks=pytest.mark.long)
 on_shared_stores = pytest.mark.parametrize("place", ["folder", SERVER], indirect=True)
 
@@ -199,7 +199,7 @@ def test_writing_through_a_separately_opened_dict_warns(orders, place, tmp_path)
             lambda: write_with_sql(stock.transaction()),
         ]
         for write in writes:
-            with orders.transaction(), pytest.warns(kvql.DoubtWarning, match=r"store\.open") as caught:
+            with orders.transaction(), pytest.warns(kvql.ResultWarning, match=r"store\.open") as caught:
                 write()
             assert len(caught) == 1
             write()
@@ -243,6 +243,6 @@ def test_asyncio_warns_of_a_separately_opened_dict(place):
                 with warnings.catch_warnings(record=True, action="always") as caught:
                     await second.set("a", 1)
             await second.set("a", 2)
-            assert [one.category for one in caught] == [kvql.DoubtWarning]
+            assert [one.category for one in caught] == [kvql.ResultWarning]
 
     asyncio.run(main())

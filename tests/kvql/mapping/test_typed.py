@@ -150,10 +150,10 @@ def test_a_stored_value_that_does_not_fit_stays(tmp_path, kind):
         with pytest.raises(kvql.DataError, match="'list' does not match type"):
             store.pull("list")
         assert plain["a"] == plain.pull("list") == wrong
-        with pytest.warns(kvql.DoubtWarning, match="returns the raw value"):
+        with pytest.warns(kvql.ResultWarning, match="returns the raw value"):
             store.undo(store.history("a")[-1].revision)
         assert store["a"].counts == []
-        with pytest.warns(kvql.DoubtWarning):
+        with pytest.warns(kvql.ResultWarning):
             assert [change.value for change in store.history("a")] == [store["a"], wrong, store["a"]]
 
 
@@ -178,7 +178,7 @@ def test_the_users_classes_stay_as_they_are():
 def test_a_new_field_needs_only_a_default():
     with kvql.open(":memory:", type=Order) as store, store.connection() as con:
         con.execute("PUT a ?", [{"total": 5}])
-        with pytest.warns(kvql.DoubtWarning, match='lacks "counts"'):
+        with pytest.warns(kvql.ResultWarning, match='lacks "counts"'):
             assert store["a"] == Order(Decimal(5), [])
 
 
@@ -304,7 +304,7 @@ def test_sql_reports_that_a_time_changes_its_form(count, clause, old, doubt):
         for _ in range(5):  # this prepares the statement
             con.execute(update.format("?"), [old])
         store.update(pairs)
-        with pytest.warns(kvql.DoubtWarning, match=doubt):
+        with pytest.warns(kvql.ResultWarning, match=doubt):
             [notice] = con.execute(update.format("?"), [old]).notices
         advised = notice.hint.partition("use ")[2].replace("…", "?")
         assert not con.execute(update.format(advised), [old]).notices
@@ -333,5 +333,5 @@ def test_a_collection_is_not_an_object_with_its_defaults():
 def test_find_reports_a_field_that_is_not_stored(options):
     with kvql.open(":memory:", **options) as store:
         store["a"] = Order(Decimal(1))
-        with pytest.warns(kvql.DoubtWarning, match="no row has a field urgency"):
+        with pytest.warns(kvql.ResultWarning, match="no row has a field urgency"):
             assert not list(store.find("urgency = ?", [1]))

@@ -46,7 +46,7 @@ def thing(target, library):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("error::kvql.DoubtWarning")
+@pytest.mark.filterwarnings("error::kvql.ResultWarning")
 @pytest.mark.parametrize("library", LIBRARIES)
 def test_every_operation_works_on_a_table(target, library):
     cls, value = thing(target, library)
@@ -194,7 +194,7 @@ def test_find_sorts_and_limits(target, monkeypatch):
         assert keys("total > :n", {"n": 1}, order_by="abs(total - :n), key DESC", limit=3) == "cae"
         assert [keys(limit=limit) for limit in (0, 1, 3, 4, 2**70)] == ["", "a", "abc", "abcd", "abcde"]
         assert keys(order_by="total", limit=0) == ""
-        with pytest.warns(kvql.DoubtWarning, match="no row has a field urgency"):
+        with pytest.warns(kvql.ResultWarning, match="no row has a field urgency"):
             keys(order_by="urgency")
 
 

@@ -224,7 +224,7 @@ def test_the_cursor_has_the_complete_last_result(tmp_path: Path, last: str, is_s
     ("category", "statement"),
     [
         (Warning, "UPDATE main SET value = 0 WHERE value > 5"),
-        (kvql.DoubtWarning, "DELETE FROM main WHERE value > 5"),
+        (kvql.ResultWarning, "DELETE FROM main WHERE value > 5"),
         (Warning, "UPSERT n +1"),
         (kvql.SlipWarning, "UPDATE doc 5"),
         (Warning, "UPDATE doc 5"),
@@ -243,7 +243,7 @@ def test_nothing_runs_after_a_warning_that_is_raised(con: kvql.Connection, categ
 @pytest.mark.usefixtures("lenient")
 def test_a_parameter_inside_a_word_is_reported_in_a_batch(con: kvql.Connection, tmp_path: Path) -> None:
     script = f"{LONG}LET id = 7; PUT a 1; PUT user::id 5; PUT std::vector 1; PUT a 2; PUT c 1; PUT d 1;"
-    with pytest.warns(kvql.DoubtWarning, match="user::id") as warned, pytest.raises(kvql.IntegrityError) as caught:
+    with pytest.warns(kvql.ResultWarning, match="user::id") as warned, pytest.raises(kvql.IntegrityError) as caught:
         con.executescript(script)
     assert (len(warned), caught.value.statement, con.get("c")) == (1, 4, None)
     printed = in_process(["run", str(write(tmp_path / "a.kvql", script)), ":memory:"], "")
@@ -288,7 +288,7 @@ def test_batches_on_a_server(server: Server) -> None:
 
 
 def test_a_pipelined_write_still_warns(con: kvql.Connection) -> None:
-    with pytest.warns(kvql.DoubtWarning, match="skipped") as caught:
+    with pytest.warns(kvql.ResultWarning, match="skipped") as caught:
         con.executescript(LONG + "PUT s text; DELETE FROM main WHERE value > 5; PUT b 1; PUT c 1")
     assert [one.filename for one in caught] == [__file__]
 
@@ -355,7 +355,7 @@ async def test_only_a_script_with_something_to_report_needs_a_thread(monkeypatch
     async with kvql.aio.connect(":memory:", autocommit=True) as con:
         cursor = await con.executescript("PUT a 0, b x; UPDATE a (value + :n); SELECT value FROM main", {"n": 2})
         assert (await cursor.fetchall(), threads) == ([(2,), ("x",)], [])
-        with pytest.warns(kvql.DoubtWarning, match="skipped"):
+        with pytest.warns(kvql.ResultWarning, match="skipped"):
             cursor = await con.executescript("UPSERT a 5; UPDATE main SET value = 6 WHERE value > 1; PUT c 1; GET a, c")
         assert (await cursor.fetchall(), len(threads)) == ([("a", 6), ("c", 1)], 1)
 

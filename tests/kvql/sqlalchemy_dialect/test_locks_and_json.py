@@ -59,7 +59,7 @@ def test_a_query_that_cannot_lock_keeps_working(connect, is_first):
         con.commit()
         if not is_first:
             con.execute(ITEMS.insert(), {"id": 1})
-        with pytest.warns(kvql.DoubtWarning, match="locked no rows"):
+        with pytest.warns(kvql.ResultWarning, match="locked no rows"):
             assert con.scalar(sa.select(sa.table("totals", sa.column("n"))).with_for_update()) == 7
         con.commit()
         assert len(con.execute(ITEMS.select()).all()) == (not is_first)

@@ -143,7 +143,7 @@ def test_each_pair_of_joins(for_tenant, stores):
     ],
 )
 def test_the_tables_that_a_write_reads(stores, text):
-    with pytest.warns(kvql.DoubtWarning, match='on "seen"'):
+    with pytest.warns(kvql.ResultWarning, match='on "seen"'):
         filtered = kvql.filter_tables(kvql.parse_statement(text), lambda _: kvql.parse_expression("tenant = 7"))
     answers = []
     for con, statement in ((stores[0], kvql.unparse(filtered)), (stores[1], text)):
@@ -208,7 +208,7 @@ def test_a_condition_can_only_read_a_with_query_without_strict(stores):
     text = "WITH customers AS (SELECT 4 AS id, 7 AS tenant) SELECT count(*) FROM orders"
     condition = "id IN (SELECT id FROM customers WHERE tenant = 7)"
     assert answer(stores[0], confined(text, condition))[1] == [(3,)]
-    with pytest.warns(kvql.DoubtWarning, match='WITH query "customers" hides a table'):
+    with pytest.warns(kvql.ResultWarning, match='WITH query "customers" hides a table'):
         assert answer(stores[0], confined(text, condition, strict=False))[1] == [(1,)]
 
 
@@ -259,7 +259,7 @@ def test_whatever_stays_unfiltered_is_reported():
     for tree in (*kvql.parse(UNCONFINED), FutureStatement(ast.Name("t")), list(kvql.parse("FROM t"))):
         with pytest.raises(kvql.NotSupportedError, match="cannot enforce the condition"):
             confined(tree)
-        with pytest.warns(kvql.DoubtWarning, match="cannot enforce the condition") as seen:
+        with pytest.warns(kvql.ResultWarning, match="cannot enforce the condition") as seen:
             confined(tree, strict=False)
         assert len(seen) == 1, tree
 
@@ -278,7 +278,7 @@ def test_a_parameter_of_the_statement_cannot_choose_the_tenant():
     query = kvql.parse_statement("SELECT * FROM orders WHERE total > ?")
     with pytest.raises(kvql.NotSupportedError, match="named parameters"):
         kvql.filter_tables(query, lambda _: kvql.parse_expression("tenant = ?"), strict=True)
-    with pytest.warns(kvql.DoubtWarning, match="named parameters"):
+    with pytest.warns(kvql.ResultWarning, match="named parameters"):
         kvql.filter_tables(query, lambda _: kvql.parse_expression("tenant = ?"))
     apart = kvql.filter_tables(query, lambda _: kvql.parse_expression("tenant = ?2"), strict=True)
     assert kvql.unparse(apart).endswith("orders.tenant = ?2 AND total > ?1")

@@ -71,7 +71,7 @@ def test_describe_accepts_select_star(con):
 
 
 def test_braces_in_a_template_get_a_warning(con):
-    with pytest.warns(kvql.DoubtWarning, match="placeholders"):
+    with pytest.warns(kvql.ResultWarning, match="placeholders"):
         con.execute("SELECT format('{:.2f}', n) FROM 'f.csv'").fetchall()
     assert notices(con, "SELECT format('{%s}', n), format('{}') FROM 'f.csv'") == []
 
@@ -123,7 +123,7 @@ def test_a_subscript_that_may_count_from_one_gets_a_notice(con, tmp_path):
 
 def test_json_each_of_an_array_names_the_right_function(con):
     query = "SELECT item.value FROM (VALUES ([1, 2])) t (a), {}(a) AS item"
-    with pytest.warns(kvql.DoubtWarning, match="json_array_elements"):
+    with pytest.warns(kvql.ResultWarning, match="json_array_elements"):
         assert con.execute(query.format("json_each")).fetchall() == []
     assert con.execute(query.format("json_array_elements")).fetchall() == [(1,), (2,)]
 

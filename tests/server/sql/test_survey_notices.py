@@ -71,7 +71,7 @@ CASES = [
 @pytest.fixture
 def con(tmp_path: Path) -> Iterator[kvql.Connection]:
     # Every other warning stays an error, as it is for a program that runs with -W error.
-    warnings.simplefilter("ignore", kvql.DoubtWarning)
+    warnings.simplefilter("ignore", kvql.ResultWarning)
     with kvql.connect(":memory:", files=tmp_path, autocommit=True) as con:
         con.executescript(SETUP)
         yield con

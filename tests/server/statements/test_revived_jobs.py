@@ -4,7 +4,7 @@ import pytest
 
 import kvql
 
-pytestmark = pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 
 
 @pytest.mark.parametrize(

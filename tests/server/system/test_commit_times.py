@@ -299,7 +299,7 @@ def test_a_time_in_the_period_is_doubted(site, later_s, is_used):
         site.machine.wait(later_s)
     with site.connect() as con:
         for read in READS:
-            with pytest.warns(kvql.DoubtWarning, match="the system clock was wrong"):
+            with pytest.warns(kvql.ResultWarning, match="the system clock was wrong"):
                 con.execute(read, [inside]).fetchall()
             con.execute(read, [before]).fetchall()
         for restore in RESTORES:
@@ -341,7 +341,7 @@ def test_any_condition_on_a_time_in_the_period_is_doubted(site, condition, is_do
     site.machine.wait(60)
     with site.connect() as con:
         if is_doubted:
-            with pytest.warns(kvql.DoubtWarning, match="the system clock was wrong"):
+            with pytest.warns(kvql.ResultWarning, match="the system clock was wrong"):
                 con.execute(f"SHOW HISTORY WHERE {condition}").fetchall()
             with pytest.raises(kvql.Error, match="cannot restore by the time"):
                 con.execute(f"RESTORE REVISION WHERE {condition}")

@@ -213,7 +213,7 @@ def test_python(server):
     write("4.sql", SECOND)
     with server.connect() as con:
         con.execute("USE main")
-        with pytest.warns(kvql.DoubtWarning, match="sql=True"), pytest.raises(kvql.DataError) as raised:
+        with pytest.warns(kvql.ResultWarning, match="sql=True"), pytest.raises(kvql.DataError) as raised:
             kvql.migrate("db", con, {"n": 2})
         assert (raised.value.file, raised.value.line) == ("db/3.kvql", 2)
         assert kvql.migrate("db", con, baseline=3) == ["3.kvql"]

@@ -29,7 +29,7 @@ from urllib.parse import urlencode
 from kvql_server.system import backup_reports
 
 import kvql
-from kvql.errors import DoubtWarning
+from kvql.errors import ResultWarning
 from tests.servers import WAIT_S, wait_until
 from tests.soak.shop.figures import WARM_UP, Meter, check_growth
 from tests.soak.shop.processes import SHOP, Site
@@ -149,7 +149,9 @@ class Run:
 
     def undo_release(self):
         statement, discount = self.repair
-        with warnings.catch_warnings(action="ignore", category=DoubtWarning):  # it reports the orders since the release
+        with warnings.catch_warnings(
+            action="ignore", category=ResultWarning
+        ):  # it reports the orders since the release
             self.con.execute(statement)
         self.discount = discount
         self.counts["undone releases"] += 1
@@ -161,7 +163,7 @@ class Run:
             return
         revision = self.con.last_revision
         self.order()
-        with warnings.catch_warnings(action="ignore", category=DoubtWarning):  # the model checks the result
+        with warnings.catch_warnings(action="ignore", category=ResultWarning):  # the model checks the result
             self.con.execute(f"RESTORE REVISION {revision} ON CONFLICT MERGE")
         self.counts["undone mistakes"] += 1
 

@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from kvql.errors import DoubtWarning
+from kvql.errors import ResultWarning
 from kvql.support.warning import emit
 
 if TYPE_CHECKING:
@@ -27,4 +27,4 @@ def warn(revision: int, lanes: Iterable[tuple[Lane, str]]) -> None:
             culprit = f"an open transaction (idle for {idle_s:.0f} s, on the connection first used at {place})"
             hint = "call commit() or rollback(), even after a SELECT, or connect with autocommit=True"
     message = f"{culprit} is keeping all writes since revision {revision} in memory, and they now exceed memory_bytes"
-    emit(DoubtWarning(f"{message}\nHINT: {hint}"))
+    emit(ResultWarning(f"{message}\nHINT: {hint}"))

@@ -5,7 +5,7 @@ from decimal import Decimal
 
 import pytest
 
-from kvql.errors import DoubtWarning
+from kvql.errors import ResultWarning
 
 TEXTS = {"code": "007", "version": "1.10", "flag": "no", "home": "${HOME}", "lines": "a\nb", "empty": ""}
 FILES = {
@@ -60,21 +60,21 @@ def test_what_older_yaml_reads_differently_is_named(load):
     ("a.json", '{"a": 1e3}', 1000, "1e3 becomes 1000"),
 ])  # fmt: skip
 def test_a_change_is_named(load, name, content, value, named):
-    with pytest.warns(DoubtWarning):
+    with pytest.warns(ResultWarning):
         done = load(content, "WITH (layout = 'members', strict = true)", name)
     assert done.pairs == {"a": value}
     assert named in done.notices
 
 
 def test_a_table_under_such_a_name_stays_a_table(load):
-    with pytest.warns(DoubtWarning, match="read as csv"):
+    with pytest.warns(ResultWarning, match="read as csv"):
         assert load("a,b\n1,2\n", name="a.env").values == [{"a": 1, "b": 2}]
 
 
 @pytest.mark.parametrize("name", ["a.env", "a.properties"])
 def test_the_last_duplicate_wins_unless_the_import_is_strict(load, name):
     assert "duplicate key a (lines 1 and 3)" in load.fails("a=1\n\na=2\n", "WITH (strict = true)", name)
-    with pytest.warns(DoubtWarning, match=r"a \(lines 1 and 3\)"):
+    with pytest.warns(ResultWarning, match=r"a \(lines 1 and 3\)"):
         assert load("a=1\n\na=2\n", name=name).pairs == {"a": "2"}
 
 
@@ -150,6 +150,6 @@ def test_a_yaml_list_has_the_rows_of_a_json_array(load, end):
 
 
 def test_a_rejected_item_of_a_yaml_list_has_its_line(load):
-    with pytest.warns(DoubtWarning, match="line 5"):
+    with pytest.warns(ResultWarning, match="line 5"):
         done = load("-\n  a: 1, 2\n  b: 3, 4\n\n- 5, 6\n", name="a.yaml")
     assert done.values == [{"a": "1, 2", "b": "3, 4"}]

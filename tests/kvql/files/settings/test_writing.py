@@ -11,7 +11,7 @@ import pytest
 from ruamel.yaml import YAML
 
 import kvql
-from kvql.errors import DoubtWarning
+from kvql.errors import ResultWarning
 
 READERS = {
     "env": lambda path: dotenv.dotenv_values(path, interpolate=False),
@@ -44,7 +44,7 @@ def texts():
     return ["", *PIECES, *["".join(rng.choices(PIECES, k=rng.randint(2, 6))) for _ in range(200)]]
 
 
-@pytest.mark.filterwarnings("ignore::kvql.errors.DoubtWarning")
+@pytest.mark.filterwarnings("ignore::kvql.errors.ResultWarning")
 @pytest.mark.parametrize("form", READERS)
 def test_odd_texts_survive(load, form):
     pairs = {f"k{at}": text for at, text in enumerate(texts())}
@@ -61,7 +61,7 @@ def test_documents_survive(load, form):
 
 def test_a_shell_reads_an_env_file_or_the_key_is_named(load):
     pairs = {"a": "${HOME} `x`\n\\n", "b": "it's \"\\", "c": "'$HOME"}
-    with pytest.warns(DoubtWarning, match="part of these settings: c"):
+    with pytest.warns(ResultWarning, match="part of these settings: c"):
         assert "which would change these settings: a\n" in export(load, pairs, "env")
     printed = subprocess.check_output(["sh", "-c", '. ./a.env; printf %s "$a$b"'], cwd=load.folder, text=True)
     assert printed == pairs["a"] + pairs["b"]

@@ -60,7 +60,7 @@ def waiter(threads, admin, queue):
     return future
 
 
-@pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 def test_any_statement_that_makes_a_job_due_wakes_one_waiter(store, admin, threads):
     mail = store.queue("mail")
     mail.push("undone")

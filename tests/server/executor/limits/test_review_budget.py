@@ -139,7 +139,7 @@ def test_the_diff_and_the_undo_warn_about_lost_history(admin, ports, loss):
     admin.execute(loss)
     wait_until(lambda: not admin.execute(f"SHOW HISTORY WHERE revision = {lost} AND deleted > 0").fetchall())
     for text in f"SHOW DIFF {UNREVIEWED}", "SHOW DIFF REVISION WHERE user = 'user'", f"RESTORE {UNREVIEWED}":
-        with pytest.warns(kvql.DoubtWarning, match=rf"1 unreviewed commit by user \(revision {lost}\)"):
+        with pytest.warns(kvql.ResultWarning, match=rf"1 unreviewed commit by user \(revision {lost}\)"):
             admin.execute(text)
     assert used(admin) == (2, 7)
     admin.execute(f"ALTER USER user ACCEPT CHANGES UNTIL REVISION {lost}")

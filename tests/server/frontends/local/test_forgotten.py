@@ -29,7 +29,7 @@ def test_a_forgotten_transaction_is_reported_once_and_stays_usable(store, tmp_pa
         assert con.execute("SELECT count(*) FROM other").fetchall() == [(0,)]
         assert not warnings_of_writes(store, 20, keys)
         [warning] = warnings_of_writes(store, keys=keys)
-        assert (warning.category, warning.filename) == (kvql.DoubtWarning, __file__)
+        assert (warning.category, warning.filename) == (kvql.ResultWarning, __file__)
         assert f"on the connection first used at {__file__}:" in str(warning.message)
         assert con.execute("SELECT count(*) FROM other").fetchall() == [(0,)]
         con.commit()

@@ -41,7 +41,7 @@ def filled(python):
     ],
 )
 def test_only_kvqls_own_port_gives_the_notice(filled, con, statement, expected):
-    warnings.simplefilter("ignore", kvql.DoubtWarning)
+    warnings.simplefilter("ignore", kvql.ResultWarning)
     filled.execute("BEGIN")
     try:
         assert any(expected in notice.message for notice in filled.execute(statement).notices)

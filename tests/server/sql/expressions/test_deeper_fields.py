@@ -6,7 +6,7 @@ import pytest
 
 import kvql
 
-pytestmark = pytest.mark.filterwarnings("error::kvql.DoubtWarning")
+pytestmark = pytest.mark.filterwarnings("error::kvql.ResultWarning")
 
 
 @pytest.fixture

@@ -116,7 +116,7 @@ def test_conditions(connection, condition, keys):
     [("zip = 1067", ""), ("qty = '11'", ""), pytest.param(f"qty IN ('11', 3{', g' * 70})", "b", id="a long list")],
 )
 def test_a_numeric_string_beside_another_number_is_only_a_doubt(connection, condition, keys):
-    with pytest.warns(kvql.DoubtWarning):
+    with pytest.warns(kvql.ResultWarning):
         found, [notice] = read(connection, f"SELECT key FROM d WHERE {condition} ORDER BY key")
     assert (found, notice.severity) == (list(keys), "NOTICE")
 
@@ -274,7 +274,7 @@ def test_a_write_that_would_destroy_data_fails(connection, statement, sqlstate):
         ("DELETE FROM d WHERE NOT qty <> '10'", 0, True),
         ("DELETE FROM d WHERE key IN (SELECT key FROM d WHERE qty = '10')", 0, True),
         pytest.param(
-            "DELETE FROM d WHERE qty <> '11'", 3, True, marks=pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+            "DELETE FROM d WHERE qty <> '11'", 3, True, marks=pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
         ),
         ("DELETE FROM d WHERE qty <> '10'::text", 3, False),
         ("DELETE FROM d WHERE at < '2026-01-31 12:00:00'", 1, True),

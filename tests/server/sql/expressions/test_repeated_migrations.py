@@ -25,5 +25,5 @@ def test_a_second_run_gives_no_notice(migration: str) -> None:
 def test_a_misspelled_field_still_gives_a_warning() -> None:
     with kvql.connect(":memory:", autocommit=True) as con:
         con.execute("""PUT ann {"name": "Ann", "phone": "555-0100"}""")
-        with pytest.warns(kvql.DoubtWarning, match=r"did you mean phone\?$"):
+        with pytest.warns(kvql.ResultWarning, match=r"did you mean phone\?$"):
             con.execute("UPDATE main SET mobile = phoen REMOVE phoen WHERE phoen IS NOT MISSING")

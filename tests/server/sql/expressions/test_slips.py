@@ -306,7 +306,7 @@ def test_a_loop_over_a_whole_page(con: kvql.Connection) -> None:
 def test_a_slip_never_fails(con: kvql.Connection, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.warns(kvql.SlipWarning) as caught:
         [notice] = con.execute("UPDATE a 5").notices
-    assert not issubclass(caught[0].category, kvql.DoubtWarning)
+    assert not issubclass(caught[0].category, kvql.ResultWarning)
     assert notice.severity == "NOTICE"  # strict clients of earlier releases fail on WARNING
     assert main([":memory:", "--strict", "-c", "PUT a [1], b [2]; UPDATE a 5; UPDATE b 6"]) == 0
     assert capsys.readouterr().err.count("replaces 1 whole document") == 2

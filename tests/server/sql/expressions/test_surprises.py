@@ -10,7 +10,7 @@ from kvql import errors
 from kvql.errors import Reason
 from tests.soak import columns
 
-pytestmark = pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 
 DIVISION = [(Reason.INTEGER_DIVISION, "00000")]
 MIXED_DIVISION = [(Reason.INTEGER_DIVISION, errors.DOUBT)]
@@ -125,10 +125,10 @@ def test_many_writes_get_one_notice(con):
 
 def test_python_warns_only_about_likely_mistakes(con):
     with warnings.catch_warnings():
-        warnings.simplefilter("error", kvql.DoubtWarning)
+        warnings.simplefilter("error", kvql.ResultWarning)
         con.execute("SELECT qty / 2 FROM o").fetchall()
     for text in ("SELECT price / 2 FROM o", "SELECT key FROM c WHERE zip = 75"):
-        with pytest.warns(kvql.DoubtWarning):
+        with pytest.warns(kvql.ResultWarning):
             con.execute(text).fetchall()
 
 
@@ -154,7 +154,7 @@ def test_following_a_hint_removes_the_notice(con, template, written, results):
 
 
 def test_an_ordering_says_how_to_compare_the_skipped_strings(con):
-    with pytest.warns(kvql.DoubtWarning):
+    with pytest.warns(kvql.ResultWarning):
         [notice] = con.execute("SELECT count(*) FROM c WHERE zip > 80").notices
     cursor = con.execute(f"SELECT count(*) FROM c WHERE {notice.hint.partition('use ')[2]} > 80")
     assert (cursor.fetchall(), cursor.notices) == ([(9,)], [])

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 import kvql
-from kvql.errors import DoubtWarning
+from kvql.errors import ResultWarning
 
 DAY = datetime(2012, 3, 4, tzinfo=UTC)
 
@@ -22,7 +22,7 @@ def con():
     ("call", "meant"), [("to_timestamp(text", DAY), ("to_date(text", DAY), ("to_char(time", "2012-03-04")]
 )
 def test_specifiers_in_a_template(con, call, template, meant):
-    with pytest.warns(DoubtWarning, match="%Y"):
+    with pytest.warns(ResultWarning, match="%Y"):
         [notice] = con.execute(f"SELECT {call}, {template}) FROM t").notices
     assert con.execute(f"SELECT {notice.hint.rpartition('use ')[2]} FROM t").fetchall() == [(meant,)]
 
@@ -32,7 +32,7 @@ def test_a_repeated_statement_checks_each_template(con):
     for _ in range(12):
         assert con.execute(query, ["YYYY"]).notices == []
     for _ in range(12):
-        with pytest.warns(DoubtWarning):
+        with pytest.warns(ResultWarning):
             con.execute(query, ["%Y"])
 
 
@@ -47,6 +47,6 @@ def test_an_intended_percent_sign_gets_no_notice(con, call):
 
 
 def test_sqlite_has_another_fraction(con):
-    with pytest.warns(DoubtWarning, match=r"%S\.%g"):
+    with pytest.warns(ResultWarning, match=r"%S\.%g"):
         con.execute("SELECT strftime('%M:%f', '2012-03-04 05:06:07.089')")
     assert con.execute("SELECT strftime('%M:%S.%g', '2012-03-04 05:06:07.089')").fetchall() == [("06:07.089",)]

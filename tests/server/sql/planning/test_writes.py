@@ -166,7 +166,7 @@ def test_a_subquery_in_returning_uses_the_index_of_the_written_table(con: kvql.C
     assert found == [(20,)]
 
 
-@pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 @pytest.mark.parametrize(
     ("statement", "notice"),
     [
@@ -180,7 +180,7 @@ def test_a_notice_names_its_field_once(statement, notice):
         assert [one.message for one in con.execute(statement).notices] == [notice]
 
 
-@pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 def test_a_deep_typo_is_found_below_a_field_that_resembles_metadata():
     with kvql.connect(":memory:", autocommit=True) as con:
         con.execute('PUT a {"site": {"geo": {"height": 5}}}')

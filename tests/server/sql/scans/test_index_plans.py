@@ -226,7 +226,7 @@ def connections(monkeypatch):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(2, soak=4)))
-@pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 def test_the_answers_are_those_of_a_scan(connections, monkeypatch, seed):
     stores = Stores(connections, monkeypatch, seed)
     if seed % 2:  # the index is given up early
@@ -270,7 +270,7 @@ def test_short_statements_with_changing_values_run_as_functions(connections, mon
         ("SELECT key FROM docs WHERE x > ?1 OR (x = ?2 AND key > ?3::text) ORDER BY x, key LIMIT 4", "&"),
     ],
 )
-@pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 def test_the_next_page_is_that_of_a_scan(connections, monkeypatch, text, sign):
     stores = Stores(connections, monkeypatch, 0)
     for step in range(30):

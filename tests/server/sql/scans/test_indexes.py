@@ -118,7 +118,7 @@ def statement(chance: random.Random) -> str:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(1, soak=4)))
-@pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 def test_random_statements_give_the_same_answers(connection: Any, seed: int) -> None:
     chance, inside, found = random.Random(seed), False, 0
     for _ in range(300):

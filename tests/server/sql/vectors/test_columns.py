@@ -48,7 +48,7 @@ MANY = 12_000
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(2, soak=3)))
 @pytest.mark.parametrize("in_layers", [False, True], ids=["loaded", "in layers"])
-@pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 def test_random_statements_answer_as_without_columns(seed: int, in_layers: bool) -> None:
     steps = enough(150, soak=250)
     compared, answered = columns.run(seed, steps, in_layers=in_layers)

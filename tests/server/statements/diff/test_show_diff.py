@@ -125,10 +125,10 @@ def test_ended_and_erased_history_is_not_taken_for_no_change(con):
     with pytest.raises(kvql.Error, match="is no longer in the history"):
         diff(con, "REVISION ?", lost)
     assert con.execute("SHOW DIFF REVISION ?", [kept]).notices == []
-    with pytest.warns(kvql.DoubtWarning, match="not compared.*brief"):
+    with pytest.warns(kvql.ResultWarning, match="not compared.*brief"):
         diff(con, "REVISION ?", commit(con, "BEGIN; PUT b 1; DELETE FROM brief; COMMIT"))
     con.execute("PURGE FROM main WHERE key = 'secret'")
-    with pytest.warns(kvql.DoubtWarning, match="not compared.*brief"):
+    with pytest.warns(kvql.ResultWarning, match="not compared.*brief"):
         cursor = con.execute("SHOW DIFF REVISION ? TO ?", [kept, lost])
     assert cursor.fetchall() == [("INSERT", "main", "a", None, None, 1)]
     assert "erased by PURGE" in cursor.notices[0].message

@@ -68,7 +68,7 @@ def test_a_table_without_history_does_not_hide_a_new_view(con):
     con.execute("INSERT INTO brief VALUES ('a', 1)")
     con.execute("CREATE VIEW v AS SELECT 1 AS a")
     con.execute("INSERT INTO brief VALUES ('b', 1)")
-    with pytest.warns(kvql.DoubtWarning, match="not compared"):
+    with pytest.warns(kvql.ResultWarning, match="not compared"):
         assert shown(con, "SHOW DIFF VERBOSE REVISION 3")[0][0] == ("CREATE", "v", None, "view", None, "v")
 
 

@@ -135,7 +135,7 @@ def test_each_class_that_needs_no_saving_is_listed_under_its_current_name(name):
     assert f"{listed.__module__}.{listed.__name__}" == full_name
 
 
-@pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 @pytest.mark.parametrize(
     ("text", "has_notice"),
     [

@@ -45,7 +45,7 @@ def test_the_child_of_another_parent_is_no_earlier_version(store):
     both = store.revision_of("BEGIN; DELETE FROM t; INSERT INTO t VALUES (2, 'ann', 'open'); COMMIT")
     store("PURGE FROM p WHERE id = 'ann'")
     assert not warnings(store)
-    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake"):
+    with pytest.warns(kvql.ResultWarning, match="computed from the mistake"):
         assert store(f"RESTORE REVISION {both}; SELECT * FROM t") == [(1, "bob", "open")]
 
 

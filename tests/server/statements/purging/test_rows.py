@@ -89,10 +89,10 @@ def test_other_rows_with_the_same_key_keep_their_history(store):
     store.save()
     store("PURGE FROM t WHERE name = 'secret'")
     assert not store.holders("secret")
-    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake|did not receive the update in revision"):
+    with pytest.warns(kvql.ResultWarning, match="computed from the mistake|did not receive the update in revision"):
         assert store(f"RESTORE REVISION {accident}; SELECT name FROM t") == [("later",)]
     with pytest.warns(
-        kvql.DoubtWarning, match="computed from the mistake|did not receive the update in revision|saved again"
+        kvql.ResultWarning, match="computed from the mistake|did not receive the update in revision|saved again"
     ):
         assert store(f"DELETE FROM t; RESTORE REVISION {first_gone}; SELECT name FROM t") == [("earlier",)]
     store("PURGE FROM t WHERE id = 1; INSERT INTO t VALUES (1, 'new')")
@@ -114,7 +114,7 @@ def test_rows_that_exchange_their_keys(store):
     assert not store.holders("secret")
     store.reopen()
     assert store("SELECT * FROM t AS OF REVISION 2") == [(2, "Bob")]
-    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake"):
+    with pytest.warns(kvql.ResultWarning, match="computed from the mistake"):
         assert store("RESTORE REVISION 3; SELECT * FROM t") == [(2, "Bob")]
 
 
@@ -163,7 +163,7 @@ def test_cascades_reach_children_that_were_deleted_before(store):
     deletion = store.revision_of("BEGIN; DELETE FROM lines; DELETE FROM orders WHERE id > 1; COMMIT")
     store(PURGE)
     assert not store.holders("secret")
-    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake"):
+    with pytest.warns(kvql.ResultWarning, match="computed from the mistake"):
         store(f"RESTORE REVISION {deletion}")
     assert store("SELECT o.note, l.note FROM orders o FULL JOIN lines l ON l.order = o.id") == [("his", "his line")]
 
@@ -184,7 +184,7 @@ def test_set_null_keeps_the_history_of_the_child(store):
     store(f"ALTER TABLE posts RENAME author TO writer; {PURGE}")
     assert not store.holders("secret")
     store.reopen()
-    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake"):
+    with pytest.warns(kvql.ResultWarning, match="computed from the mistake"):
         assert store(f"RESTORE REVISION {accident}; SELECT * FROM posts") == [(1, None, 1), (2, None, 1)]
 
 
@@ -211,7 +211,7 @@ def test_the_children_of_an_earlier_owner_of_the_key_stay(store):
         "INSERT INTO t VALUES (1, 'secret'); INSERT INTO c VALUES (2, 1, 'secret'); PURGE FROM t WHERE name = 'secret'"
     )
     assert not store.holders("secret")
-    with pytest.warns(kvql.DoubtWarning, match="computed from the mistake"):
+    with pytest.warns(kvql.ResultWarning, match="computed from the mistake"):
         assert store(f"RESTORE REVISION {deletion}; SELECT * FROM c") == [(1, 1, "his")]
 
 

@@ -166,7 +166,7 @@ def test_a_table_that_lives_for_one_commit_hides_no_text(con: Any) -> None:
 )
 @pytest.mark.parametrize("command", ["SHOW HISTORY", "RESTORE REVISION"])
 def test_comparing_changes_with_a_number_gives_a_notice(con: Any, command: str, condition: str) -> None:
-    with pytest.warns(kvql.DoubtWarning, match=r"(?s)is a JSON object.*HINT: .*inserted"):
+    with pytest.warns(kvql.ResultWarning, match=r"(?s)is a JSON object.*HINT: .*inserted"):
         con.execute(f"{command} WHERE {condition}", {"n": 1} if ":n" in condition else None)
 
 

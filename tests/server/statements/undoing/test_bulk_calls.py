@@ -44,7 +44,7 @@ def state(con):
 
 def partial_calls(con, statement):
     """Run an undo, and return the hints of its notices about bulk calls."""
-    with warnings.catch_warnings(action="ignore", category=kvql.DoubtWarning):
+    with warnings.catch_warnings(action="ignore", category=kvql.ResultWarning):
         return [one.hint for one in con.execute(statement).notices if one.reason == Reason.PARTIAL_CALL]
 
 
@@ -132,7 +132,7 @@ def test_the_dict_warns_about_part_of_an_update(tmp_path):
         store.update({f"p{i}": 0 for i in range(ROWS)})
     with kvql.open(tmp_path) as store:
         revision = store.history("p7")[-1].revision
-        with pytest.warns(kvql.DoubtWarning, match=rf"HINT: RESTORE REVISION WHERE same_call\({revision}\)$"):
+        with pytest.warns(kvql.ResultWarning, match=rf"HINT: RESTORE REVISION WHERE same_call\({revision}\)$"):
             assert store.undo(revision) == 1000
         assert store.undo(where="same_call(?)", parameters=[revision]) == ROWS - 1000
         assert set(store.values()) == {1}

@@ -99,7 +99,7 @@ def test_a_prepared_statement_notices_a_tie(tmp_path):
         revision = con.execute("SHOW HISTORY").fetchall()[0][0]
         for amount in [*["1.0"] * 10, "0.5"]:
             con.execute("UPDATE t SET n = n + ? WHERE id = 1", [Decimal(amount)])
-        with pytest.warns(kvql.DoubtWarning):
+        with pytest.warns(kvql.ResultWarning):
             con.execute(f"RESTORE REVISION {revision} ON CONFLICT MERGE")
         assert con.execute("SELECT n FROM t").fetchall() == [(-89,)]
 
@@ -134,6 +134,6 @@ def test_a_rounded_sum_is_merged_with_a_doubt(later):
         con.executescript(TABLE.replace("numeric", "numeric(10, 2)").replace("#", "10.55") + "; UPDATE t SET n = 100")
         revision = con.execute("SHOW HISTORY").fetchall()[0][0]
         con.execute(f"UPDATE t SET n = {later}")
-        with pytest.warns(kvql.DoubtWarning, match="rounded differently"):
+        with pytest.warns(kvql.ResultWarning, match="rounded differently"):
             con.execute(f"RESTORE REVISION {revision} ON CONFLICT MERGE")
         assert con.execute("SELECT n FROM t").fetchall() == [(Decimal("10.68"),)]

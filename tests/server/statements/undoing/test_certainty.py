@@ -7,7 +7,7 @@ import pytest
 import kvql
 from tests.server.statements.undoing.test_client_reads import CERTAIN, POSSIBLE, affected, commit, read_and_write
 
-pytestmark = pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 SETUP = """
 CREATE TABLE products (id int PRIMARY KEY, price int, code int UNIQUE, copied int);
 CREATE TABLE customers (id int PRIMARY KEY, credit int);

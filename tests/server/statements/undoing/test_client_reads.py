@@ -22,7 +22,7 @@ from tests.server import timed
 from tests.server.statements.undoing.twins import Store
 from tests.servers import BIN
 
-pytestmark = pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 SETUP = """
 CREATE TABLE products (id text PRIMARY KEY, price int, stock int, code int);
 CREATE INDEX ON products (code);

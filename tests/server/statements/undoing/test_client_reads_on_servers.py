@@ -8,7 +8,7 @@ from tests.server.frontends.postgres.port import connect, started
 from tests.server.statements.undoing import test_client_reads as reads
 from tests.server.statements.undoing.test_client_reads import CERTAIN, OF, OF_PEN, POSSIBLE, PRICE, affected, commit
 
-pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")]
+pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::kvql.ResultWarning")]
 READ_COMMITTED = "read committed"
 
 

@@ -132,4 +132,4 @@ def test_the_dict_warns_of_the_worst_first():
             con.execute("UPDATE main SET c = a")
         store.undo(store.history("k")[1].revision, on_conflict="merge")
     assert [str(one.message).partition(":")[0] for one in shown[:2]] == [NOT_UNDONE, COMPUTED]
-    assert {one.category for one in shown[:2]} == {kvql.DoubtWarning}
+    assert {one.category for one in shown[:2]} == {kvql.ResultWarning}

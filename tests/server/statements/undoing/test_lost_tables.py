@@ -72,7 +72,7 @@ def test_rows_that_may_have_been_moved_out_stay(store, move, loss):
 def test_a_created_table_with_moved_rows_stays(store, loss):
     move = "BEGIN; UPDATE kept SET n = 2; CREATE TABLE archive AS SELECT id FROM live; DELETE FROM live; COMMIT"
     commit = store.revision_of(move)
-    with pytest.warns(kvql.DoubtWarning, match="may be the last copies"):
+    with pytest.warns(kvql.ResultWarning, match="may be the last copies"):
         store(f"{loss}; RESTORE REVISION {commit} ON CONFLICT DO NOTHING")
     assert store("SELECT (SELECT count(*) FROM archive), n FROM kept") == [(2, 1)]
 

@@ -12,7 +12,7 @@ import kvql
 from kvql import errors
 from tests.server.statements.undoing.twins import Store
 
-pytestmark = pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 SETUP = """
 CREATE TABLE t (id int PRIMARY KEY, "Unit Price" int, total int, n int, code text UNIQUE);
 CREATE TABLE u (id int PRIMARY KEY, x int, y int);

@@ -334,7 +334,7 @@ def test_purge_leaves_no_trace_of_a_skipped_row(tmp_path):
             con.execute("UPSERT secretkey ?, other ?", [{"secretfield": number, "n": number}, number])
         revision = con.last_revision
         con.execute("UPSERT secretkey ?", [{"secretfield": 3, "n": 2}])
-        with pytest.warns(kvql.DoubtWarning):
+        with pytest.warns(kvql.ResultWarning):
             con.execute(f"RESTORE REVISION {revision} ON CONFLICT MERGE")
         assert con.execute("SHOW HISTORY WHERE undone()").fetchall() == []
         con.execute("PURGE FROM main WHERE key = 'secretkey'")

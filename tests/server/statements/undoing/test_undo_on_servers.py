@@ -101,7 +101,7 @@ def test_each_engine_retries_only_what_an_undo_left(server_of: Callable[[str], S
             con.executescript(f"BEGIN; SELECT b FROM t WHERE id = {n}; UPSERT copy{n} 1; COMMIT")
         con.execute("UPDATE t SET a = 2 WHERE id = 1")
         undo = f"RESTORE REVISION WHERE revision = {mistake} ON CONFLICT"
-        with pytest.warns(kvql.DoubtWarning):
+        with pytest.warns(kvql.ResultWarning):
             assert "12 later commits have read" in con.execute(f"{undo} MERGE").notices[1].message
             con.execute("UPDATE t SET b = 1")
             con.execute(f"{undo} DO UPDATE")

@@ -55,7 +55,7 @@ def test_items_are_matched_by_a_field(states, merged, warning):
     with kvql.open(":memory:") as store:
         for state in states:
             store["k"] = {"items": items(state)}
-        with pytest.warns(kvql.DoubtWarning, match=warning):
+        with pytest.warns(kvql.ResultWarning, match=warning):
             store.undo(store.history("k")[1].revision, on_conflict="merge")
         assert store["k"] == {"items": items(merged)}
 
@@ -129,9 +129,9 @@ def test_a_notice_names_a_hundred_pairs_and_a_dry_run_all(empty):
 
 def test_a_saved_document_is_restored_with_a_notice():
     with kvql.open(":memory:") as store, warnings.catch_warnings(record=True) as shown:
-        warnings.simplefilter("always", kvql.DoubtWarning)
+        warnings.simplefilter("always", kvql.ResultWarning)
         for document in ({"a": 1, "b": 1}, {"a": 0, "b": 1}, {"a": 0, "b": 2}):
             store["k"] = document
         store.undo(store.history("k")[1].revision)
         assert store["k"] == {"a": 1, "b": 2}
-    assert [(one.category, one.message.severity) for one in shown] == [(kvql.DoubtWarning, "NOTICE")]
+    assert [(one.category, one.message.severity) for one in shown] == [(kvql.ResultWarning, "NOTICE")]

@@ -7,7 +7,7 @@ import pytest
 import kvql
 from kvql.errors import DOUBT
 
-pytestmark = pytest.mark.filterwarnings("ignore::kvql.DoubtWarning")
+pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 
 
 @pytest.fixture

@@ -127,7 +127,7 @@ def test_renaming_a_field_to_a_similar_name_gets_no_warning(change: str) -> None
 def test_removing_another_field_keeps_the_warning_about_a_new_one() -> None:
     with kvql.connect(":memory:", autocommit=True) as connection:
         connection.execute("PUT k ?", [{"price": 1, "old": 2}])
-        with pytest.warns(kvql.DoubtWarning, match="did you mean price"):
+        with pytest.warns(kvql.ResultWarning, match="did you mean price"):
             connection.execute("UPDATE main SET pirce = old REMOVE old")
 
 

@@ -75,7 +75,7 @@ def test_undo_keeps_what_a_later_commit_needs(con, change, later):
     before = picture(con)
     with pytest.raises(kvql.Error, match="1 conflict"):
         con.execute(undo)
-    with pytest.warns(kvql.DoubtWarning, match="1 conflict skipped"):
+    with pytest.warns(kvql.ResultWarning, match="1 conflict skipped"):
         con.execute(f"{undo} ON CONFLICT DO NOTHING")
     assert picture(con) == before
 

@@ -97,7 +97,7 @@ def test_repeated_statements_keep_their_notices(con):
         for text in ("GET ?", "SELECT key, value WHERE key = ?"):
             assert not con.execute(text, ["plain"]).notices
             assert [one.sqlstate for one in con.execute(text, ["l"]).notices] == ["01K02"]
-        with pytest.warns(kvql.DoubtWarning, match="large hash"):
+        with pytest.warns(kvql.ResultWarning, match="large hash"):
             con.execute("SELECT f WHERE key = ?", ["h"]).fetchall()
 
 
@@ -119,7 +119,7 @@ def test_waiting_threads_leave_a_connection_for_the_push():
         wait_until(lambda: len(store._pool._waiters) == 3)
         store.push("q", 1, 2, 3, 4)
         assert sorted(one.result() for one in pulls) == [1, 2, 3]
-        with pytest.warns(kvql.DoubtWarning, match="pull"):
+        with pytest.warns(kvql.ResultWarning, match="pull"):
             store.pop("q")
         with pytest.raises(ValueError, match="negative"):
             store.pull("q", timeout=-1)

@@ -207,7 +207,7 @@ async def test_an_item_that_cannot_go_back_gets_a_warning(server, admin):
     pull = await pull_that_has_not_read_its_answer(store, admin)
     admin.execute("UPSERT jobs 5")
     pull.cancel()
-    with pytest.warns(kvql.DoubtWarning, match="could not return its item to .?jobs"):
+    with pytest.warns(kvql.ResultWarning, match="could not return its item to .?jobs"):
         await asyncio.wait([pull])
         await store.close()
     assert admin.get("jobs") == 5
