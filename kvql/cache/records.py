@@ -1,6 +1,6 @@
 """Record what a name in the keys stands for: the identity of a function, or the shape of a class.
 
-The first meaning of a name has the short keys, which earlier releases also use. So its record must outlive its results:
+The first meaning of a name has the short keys, as do results from old releases. So its record must outlive its results:
 records are in the namespace ``NAME_memoized``, which does not evict. A copy of the cache alone lacks them; if its keys
 show that a function has had several meanings, none gets the short keys. The same applies if the user can neither
 read nor write the record, for example because they only have a privilege on a prefix of the cache.

@@ -196,13 +196,10 @@ class Migrator:
 
     def _drop_temporary(self, one: Migration) -> None:
         """End the temporary objects of a script, which would hide the tables of the next one."""
-        if not _MAY_MAKE_TEMPORARY.search(one.content):
+        if self._client.foreign is not None or not _MAY_MAKE_TEMPORARY.search(one.content):
             return
         for kind, query in _TEMPORARY.items():
-            try:
-                names = [ast.Name(full_name(TEMPORARY, name)) for (name,) in self._client.run(query).rows]
-            except (errors.ProgrammingError, errors.DataError, errors.NotSupportedError):
-                return  # a server without a catalog has no temporary tables either
+            names = [ast.Name(full_name(TEMPORARY, name)) for (name,) in self._client.run(query).rows]
             if names:
                 self._client.run(ast.Drop(kind, tuple(names), if_exists=True, cascade=True))
 

@@ -155,6 +155,7 @@ class Replica:
     def _asks_server(self) -> bool:
         """Whether the store was closed, or the namespace is of a kind that has no copy."""
         failure = self._failure
+        # an unsent request was stopped by the protocol check, which says nothing about the namespace
         is_uncopied = failure is not None and failure.sqlstate == errors.NOT_SUPPORTED and not failure.unsent
         return self._is_stopped or is_uncopied
 

@@ -24,8 +24,10 @@ async def check_protocol(stub: Any, place: Target, timeout_s: float) -> None:
             raise error_of(e, place.address) from None
         reply = pb.HelloReply()  # a server without this call is older than every protocol version
     if reply.protocol < PROTOCOL:
-        raise errors.error(
+        error = errors.error(
             errors.NOT_SUPPORTED,
             f"the server at {place.address} is too old for this client (KVQL {__version__})",
             hint="upgrade the server first, and then its clients",
         )
+        error.unsent = True
+        raise error

@@ -123,6 +123,29 @@ def test_an_index_of_the_first_transaction_is_enforced(folder, is_large, monkeyp
             con.rollback()
 
 
+@pytest.mark.parametrize(
+    "write",
+    [
+        "UPDATE task_lists SET up = NULL WHERE name = 'garden'",
+        "DELETE FROM task_lists WHERE name = 'garden'",
+        "INSERT INTO task_lists (name) VALUES ('garden') ON CONFLICT (name) DO UPDATE SET up = NULL",
+    ],
+)
+def test_the_first_transaction_can_read_through_an_index(folder, write):
+    with kvql.connect(folder) as con:
+        con.execute(write)
+        con.commit()
+        assert con.execute("SELECT count(up) FROM task_lists").fetchall() == [(0,)]
+
+
+def test_the_first_transaction_notices_a_new_row_in_an_index_range_that_it_has_read(folder):
+    with kvql.connect(folder) as con, other_process(folder) as other:
+        con.execute("UPDATE people SET age = (SELECT count(*) FROM task_lists WHERE name = 'shed')")
+        assert other("INSERT INTO task_lists (name) VALUES ('shed')") == "done"
+        with pytest.raises(kvql.Error, match="40001"):
+            con.commit()
+
+
 def test_the_first_transaction_conflicts_with_a_commit_that_it_has_missed(folder):
     with kvql.connect(folder) as con, other_process(folder) as other:
         con.execute("UPDATE words SET value = value + 1 WHERE key = 'apples'")
@@ -166,11 +189,12 @@ def test_writes_are_refused_while_an_older_release_has_the_folder_open(folder, w
         assert format_of(folder) == formats.FOLDER
 
 
-def test_the_history_setting_takes_effect_with_the_first_write(folder, monkeypatch):
+@pytest.mark.parametrize("write", ["CREATE NAMESPACE fresh", "INSERT INTO task_lists (name) VALUES ('shed')"])
+def test_the_history_setting_takes_effect_with_the_first_write(folder, monkeypatch, write):
     with monkeypatch.context() as patch:
         patch.setenv("KVQL_SERVER_HISTORY", "3h")
-        with kvql.connect(folder, autocommit=True) as con:
-            con.execute("CREATE NAMESPACE fresh")
+        with kvql.connect(folder) as con:
+            con.execute(write)
     with kvql.connect(folder) as con:
         assert period_s(con) == 3 * 3600
 

@@ -11,5 +11,5 @@ the name of the copy, and ``creation`` declares it in the target. ``comparison``
 definitions.
 
 ``header`` writes and reads the first line of a ``.kvql`` export. ``older`` builds the same model from the rows of
-DESCRIBE, which are all that servers and exports up to release 0.7 have.
+DESCRIBE, which are all that exports up to release 0.7 have.
 """

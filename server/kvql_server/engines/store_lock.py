@@ -7,7 +7,7 @@ import os
 from typing import Final
 
 HAS_LOCK: Final = 1 << 62
-"""This bit of a program's id means that a lock shows whether it is alive. Release 0.5.0 has no such lock."""
+"""This bit of a program's id means that a lock shows whether it is alive."""
 PROCESS_BITS: Final = 0xFFFF_FFFF
 """These bits are the id of its process. Use them only for messages."""
 

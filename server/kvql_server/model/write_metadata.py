@@ -31,7 +31,7 @@ _NAME: Final = "."
 _CAST: Final = ".%c"
 """Separates a path from the type of a cast. No escaped name begins in this way."""
 _REMAINDER: Final = "?.%u"
-"""Begins an entry of ``Remainders``. Older releases read it as a member that never changes."""
+"""Begins an entry of ``Remainders``."""
 ROUNDED: Final = "rounded"
 """Takes the place of a type in ``Facts.casts`` if a sum was rounded, and another sum might round the other way."""
 _ESCAPES: Final = (("%", "%25"), (_KEY, "%0A"), (_PART, "%09"), (_NAME, "%2E"))
@@ -192,7 +192,6 @@ def _of_parts(text: str) -> Facts:
 
 def _text(parts: dict[Path, Kind], casts: Iterable[tuple[Path, str]]) -> str:
     entries = [_NAME.join([kind.value, *map(_escaped, path)]) for path, kind in parts.items()]
-    # older releases read such an entry as a member of the number, which never changes and so has no effect
     for path, type_name in sorted(casts):
         entries.append(_text({path: Kind.SET_IF_CHANGED}, ()) + _CAST + type_name)
     return _PART.join(entries) or KEPT

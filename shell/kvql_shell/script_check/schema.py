@@ -45,7 +45,7 @@ def _has_word_keys(client: Client) -> bool:
         return False
     try:
         return ("keys", "word") in [row[:2] for row in client.run("SHOW SETTINGS").rows]
-    except (errors.ProgrammingError, errors.NotSupportedError):  # the user may not see them
+    except errors.ProgrammingError:  # the user may not see them
         return False
 
 

@@ -68,6 +68,9 @@ class Guards:
     def _index_holds(self, table: Table | None, guard: IndexUnchanged | NoDuplicates) -> bool:
         if table is not None and table.unapplied:
             return False  # the indexes lack some changes of a large commit that is being applied, so assume the worst
+        opened = self._store.opened
+        if type(guard) is IndexUnchanged and guard.revision == opened and (table is None or table.changed <= opened):
+            return True  # the transaction may have read the index before the store was reopened for writing
         return self._store.indexes.holds(guard)
 
     def _came_and_went(self, table: Table | None, guard: Absent, changed: _Changed) -> bool:

@@ -52,7 +52,7 @@ async def check(call: Call, pages: Iterable[Sequence[Write]], limits: Mapping[st
     try:
         return await _check(call, pages, limits, space)
     except OverLimit as e:
-        raise e.as_error(call) from None
+        raise e.as_error() from None
 
 
 async def preview(

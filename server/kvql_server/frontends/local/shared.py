@@ -208,6 +208,8 @@ class Shared:
         """The lane whose repeated transaction keeps other programs from writing until it ends, or None."""
         self.has_turn = self.has_counters = False
         """Whether ``turn`` and ``counters`` exist. A program that only reads loads neither."""
+        self.is_history_pending = False
+        """Whether the setting ``history`` waits to be stored, because the store was read-only when it was opened."""
         self.is_inherited = False
         """Whether this is a forked child's copy of its parent's store."""
         self.lanes: dict[Lane, str] = {}
@@ -244,7 +246,9 @@ class Shared:
         """Store the setting ``history``, if the user has given it and the store can be written."""
         from kvql_server.sql.history import retention
 
-        if executor.settings.history and not (self.sharing is not None and self.sharing.read_only):
+        self.is_history_pending = bool(executor.settings.history)
+        if self.is_history_pending and not (self.sharing is not None and self.sharing.read_only):
+            self.is_history_pending = False
             try:
                 step(retention.choose(self.engine, executor.catalog, executor.settings.history))
             except base.EngineError as e:
@@ -254,11 +258,10 @@ class Shared:
 
     def allow_writes(self) -> bool:
         """Return whether this program may write. If the store was read-only until its first write, reopen it now."""
-        if self.sharing is None or not self.sharing.read_only:
-            return True
-        if not self.sharing.allow_writes():
+        if self.sharing is not None and not self.sharing.allow_writes():
             return False
-        self._choose_history(self.executor)
+        if self.is_history_pending:
+            self._choose_history(self.executor)
         return True
 
     @cached

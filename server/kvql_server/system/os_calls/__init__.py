@@ -92,7 +92,7 @@ class Calls(Protocol):
         """Return the lock of a folder, without taking it. It may exclude only the processes of this machine."""
 
     def machine_id(self) -> str:
-        """Return a text that all processes of this machine share. Older releases compare it, so it must stay."""
+        """Return a text that all processes of this machine share. It is part of the format of the file SHARED."""
 
     def boot_id(self) -> str:
         """The same, but it does not change while the machine runs."""

@@ -1,6 +1,6 @@
 """Make the syntax tree of an expression that is only shown, as in EXPLAIN or SHOW HISTORY.
 
-Programs search these texts. So where the language has several spellings, the tree has the one of earlier releases.
+The history stores these texts, and users search it. So where the language has several spellings, always use the same.
 """
 
 from __future__ import annotations
