@@ -27,7 +27,7 @@ async def check_protocol(stub: Any, place: Target, timeout_s: float) -> None:
         error = errors.error(
             errors.NOT_SUPPORTED,
             f"the server at {place.address} is too old for this client (KVQL {__version__})",
-            hint="upgrade the server first, and then its clients",
+            hint="upgrade the server first, and then its clients; in a cluster, upgrade all the servers",
         )
         error.unsent = True
         raise error

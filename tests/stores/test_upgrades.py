@@ -70,6 +70,8 @@ def test_only_a_commit_changes_the_folder(folder, sync, caplog):
         assert con.execute("SELECT count(*) FROM people").fetchall() == [(2,)]
         con.execute("DRY RUN DELETE FROM people")
         con.execute("DELETE FROM people")
+        con.execute("INSERT INTO task_lists (name) VALUES ('shed')")
+        con.execute("INSERT INTO people (name) VALUES ('Cy')")
         con.execute("CREATE TABLE more (id int PRIMARY KEY)")
         con.rollback()
         con.commit()

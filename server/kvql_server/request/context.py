@@ -16,6 +16,7 @@ from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Access, Principal
 from kvql_server.catalog.records import MAX_VALUE_BYTES, Namespace
+from kvql_server.engines import admin_interface
 from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import PutRun, Write
 from kvql_server.model import commit_statement_format, validation
@@ -117,9 +118,15 @@ class Call(Struct, eq=False):
         if not transaction.is_block:  # there only COMMIT fails, because a later statement may make space
             await self._admission.check_quotas(self, transaction.writes)
 
-    def only_previews(self, transaction: Transaction) -> bool:
-        """Return whether the writes will never be committed, so that the statement must not advance any counter."""
-        return transaction.is_preview or self.request.mode == pb.MODE_DRY_RUN
+    def keeps_counters_private(self, transaction: Transaction) -> bool:
+        """Return whether counters must advance inside the transaction, instead of in commits of their own.
+
+        That is so for a preview, and while the store is open read-only until its first commit.
+        """
+        sharing = admin_interface.sharing(self.engine)
+        if sharing is not None and sharing.reopens_for_writes:
+            transaction.has_private_counters = True  # even if another thread reopens the store meanwhile
+        return transaction.has_private_counters or transaction.is_preview or self.request.mode == pb.MODE_DRY_RUN
 
     async def preview_limit(self, transaction: Transaction) -> list[Notice]:
         """Return a notice if the writes of a preview would exceed the user's ``max_changed_rows``."""

@@ -82,6 +82,7 @@ class Transaction:
         "failed",
         "failure",
         "guards",
+        "has_private_counters",
         "idempotency_key",
         "is_block",
         "is_preview",
@@ -114,6 +115,8 @@ class Transaction:
         self.user = user
         self.time = self.snapshots.time
         self.is_block = is_block
+        self.has_private_counters = False
+        """See ``Call.keeps_counters_private``."""
         self.is_preview = False
         """Whether the client has asked that nothing in this transaction may have a lasting effect."""
         self.jumps: dict[str, list[PendingJump]] = {}

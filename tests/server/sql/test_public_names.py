@@ -73,3 +73,10 @@ def test_a_statement_that_needs_a_current_namespace_never_writes_to_the_temporar
 def test_an_export_reads_the_permanent_table(con, tmp_path):
     con.execute("EXPORT public.t TO 'ids.csv'")
     assert [line.split(",")[-1] for line in (tmp_path / "ids.csv").read_text().split()] == ["id", "1"]
+
+
+def test_an_export_has_the_definition_of_the_permanent_table(con):
+    con.executescript("DROP TABLE IF EXISTS imported; ALTER TABLE t RENAME id TO other")
+    con.execute("EXPORT public.t TO 't.kvql'")
+    con.execute("IMPORT FROM 't.kvql' INTO imported")
+    assert ids(con, "imported") == [1]

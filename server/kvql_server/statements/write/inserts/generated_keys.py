@@ -47,7 +47,12 @@ async def keys_for(transaction: Transaction, call: Call, namespace: str, keys: l
     async def more(count: int) -> Iterator[int]:
         # Between BEGIN and COMMIT, take the numbers in a commit of their own. Otherwise, if several transactions insert
         # rows at the same time, only the first can commit. This is not possible if the namespace is not committed yet.
-        if transaction.is_block and not call.only_previews(transaction) and record is not None and record.revision:
+        if (
+            transaction.is_block
+            and not call.keeps_counters_private(transaction)
+            and record is not None
+            and record.revision
+        ):
             revision = record.revision
             last, _ = await change(call.engine, transaction.user, lambda within: take_apart(within, count, revision))
         else:
