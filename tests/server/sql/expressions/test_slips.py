@@ -198,7 +198,7 @@ def test_a_renamed_key_counts_where_it_differs(con: kvql.Connection) -> None:
 
 
 @pytest.mark.parametrize("statement", ["UPDATE main REMOVE l.a.b", "UPDATE main SET l.a.b = 2", "SELECT l.a.b"])
-@pytest.mark.filterwarnings("ignore::kvql.Warning")
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 def test_a_dotted_name_is_suggested(con: kvql.Connection, statement: str) -> None:
     con.execute('PUT c {"l": {"a.b": 1}}')
     notices = con.execute(statement).notices

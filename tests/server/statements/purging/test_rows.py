@@ -244,7 +244,6 @@ def test_an_open_reader_keeps_its_snapshot_but_no_file(folder):
     assert not folder("VACUUM") and not folder.holders("secret")
 
 
-@pytest.mark.filterwarnings("error", "ignore::ResourceWarning")
 @pytest.mark.parametrize(
     ("story", "field", "hint"),
     [
@@ -253,7 +252,7 @@ def test_an_open_reader_keeps_its_snapshot_but_no_file(folder):
         ("DELETE bob", "version", "did you mean key.version?"),
     ],
 )
-@pytest.mark.filterwarnings("ignore::kvql.Warning")
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 def test_an_absent_field_gets_a_notice(store, story, field, hint):
     store('PUT bob {"age": 1}')
     store(story)

@@ -4,7 +4,7 @@ import pytest
 
 import kvql
 
-pytestmark = pytest.mark.filterwarnings("ignore::kvql.Warning")
+pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 
 
 @pytest.fixture
