@@ -12,7 +12,7 @@ from typing import Any
 
 from kvql import ast
 from kvql.files.host import Session
-from kvql.language.dialects import KVQL, POSTGRES
+from kvql.language.dialects import BY_STORED_NAME
 from kvql.language.names import KEY, RESERVED, VALUE
 from kvql.language.namespace_options import CARRIED_OPTIONS
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
@@ -60,7 +60,7 @@ class Description:
 
         settings = texts("setting")
         defaults = {column: f" DEFAULT {text}" for column, text in texts("default").items()}
-        dialects = [row for row in rows if row[0] in (KVQL.name, POSTGRES.name)]
+        dialects = [row for row in rows if row[0] in BY_STORED_NAME]
         materialized = texts("materialized view")
         return cls(
             options={option: text for option, text in settings.items() if option in CARRIED_OPTIONS},

@@ -1,12 +1,17 @@
-"""Name each difference between KVQL's own rules and PostgreSQL's (ADR 45).
+"""Name each difference between the sets of rules by which a statement can be run (ADR 45).
 
-Requests and stored definitions carry the flag ``postgres``. Only ``dialect_of`` tests it; all other code asks the
-dialect for one difference. To add a difference, give it KVQL's value in ``Dialect`` and the other one in ``_Postgres``.
+There are three: KVQL's own, PostgreSQL's, and the *frozen* rules of KVQL 0.10. A view, CHECK, default, generated column
+or index keeps the rules under which it was declared, so those from earlier releases use the frozen ones. A script can
+ask for them with ``PRAGMA rules = kvql_0_10``.
+
+Only ``dialect_of`` tests the flags of a request or a stored definition. All other code asks the dialect for one
+difference. To change the result of an expression or a statement, add an attribute with the new value to ``Dialect``,
+and give it the old value in ``_Frozen``. Never change what the frozen rules compute.
 """
 
 from __future__ import annotations
 
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from kvql import errors
 
@@ -17,9 +22,13 @@ class Dialect:
     __slots__ = ()
 
     name: str = "kvql"
-    """The name in ``PRAGMA rules``. It is part of the stored form of an index."""
+    """The name in ``PRAGMA rules``."""
+    stored_name: str = "kvql_0_11"
+    """The name in an export, and in the stored form of an index."""
     postgres: bool = False
-    """The flag to write into a request or a stored definition. It is copied, never tested."""
+    frozen_rules: bool = False
+    edition: int = 1
+    """The flags to write into a request and into a stored definition. They are copied, never tested."""
 
     # names
     folds_names: bool = False
@@ -144,7 +153,7 @@ class Dialect:
 class _Postgres(Dialect):
     __slots__ = ()
 
-    name = "postgres"
+    name = stored_name = "postgres"
     postgres = True
 
     folds_names = True
@@ -205,21 +214,46 @@ class _Postgres(Dialect):
     row_width_code = errors.SYNTAX
 
 
+class _Frozen(Dialect):
+    __slots__ = ()
+
+    name = "kvql_0_10"
+    stored_name = "kvql"
+    frozen_rules = True
+    edition = 0
+
+
 KVQL: Final = Dialect()
+FROZEN: Final[Dialect] = _Frozen()
 POSTGRES: Final[Dialect] = _Postgres()
+BY_STORED_NAME: Final = {one.stored_name: one for one in (KVQL, FROZEN, POSTGRES)}
 
 
 class _Flagged(Protocol):
     @property
     def postgres(self) -> bool: ...
+    @property
+    def frozen_rules(self) -> bool: ...
 
 
 def dialect_of(flagged: _Flagged) -> Dialect:
     """Return the dialect of a request, or of a stored column, index or constraint."""
-    return POSTGRES if flagged.postgres else KVQL
+    if flagged.postgres:
+        return POSTGRES
+    return FROZEN if flagged.frozen_rules else KVQL
 
 
-RULE_FIELDS: Final = ("postgres", "time_zone", "day_first", "iso_intervals", "escapes_bytes")
+def by_pragma(name: str) -> Dialect:
+    """Return the dialect in which a script runs after ``PRAGMA rules = name``."""
+    return {POSTGRES.name: POSTGRES, FROZEN.name: FROZEN}.get(name, KVQL)
+
+
+def set_dialect(request: Any, dialect: Dialect) -> None:
+    request.postgres = dialect.postgres
+    request.frozen_rules = dialect.frozen_rules
+
+
+RULE_FIELDS: Final = ("postgres", "frozen_rules", "time_zone", "day_first", "iso_intervals", "escapes_bytes")
 """The fields of a request that have its dialect, and the settings of its session that change results."""
 
 

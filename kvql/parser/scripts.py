@@ -108,6 +108,11 @@ class Reading:
         self.left_out: list[tuple[str, str]] = []
         """The parts that were taken out of the current statement, each with the reason."""
 
+    @property
+    def is_dump(self) -> bool:
+        """Whether the script has the syntax of another system at this point."""
+        return self.rules in ("postgres", "sqlite")
+
     def rules_for(self, first: Parsed) -> str:
         """Recognise a dump by its first statement."""
         if first.text == "PRAGMA foreign_keys=OFF":
@@ -393,7 +398,7 @@ class Reader:
 
     def _by_rules(self, reading: Reading) -> Iterator[Parsed | Columns]:
         while True:
-            if reading.rules != "kvql":
+            if reading.is_dump:
                 from kvql.parser.dumps import reader
 
                 yield Parsed(UseRules(reading.rules), None, Span(self.offset + self.at, self.offset + self.at), "")
@@ -403,7 +408,7 @@ class Reader:
                 if type(item) is Parsed and (is_first or type(item.statement) is UseRules):
                     asked = item.statement
                     reading.rules = asked.name if type(asked) is UseRules else reading.rules_for(item)
-                    if reading.rules != "kvql":
+                    if reading.is_dump:
                         self.at = max(0, item.span.start - self.offset)  # read it again by these rules
                         break
                 yield item

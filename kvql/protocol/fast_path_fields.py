@@ -13,7 +13,9 @@ ENVELOPE: Final = (
     "application session_comment call_id needs_namespace has_parameters has_built_json is_load"
 )
 """The fields of a request that the front end and the executor handle around its statement."""
-SETTINGS: Final = "namespace language tell_expiry postgres time_zone day_first iso_intervals escapes_bytes in_public"
+SETTINGS: Final = (
+    "namespace language tell_expiry postgres frozen_rules time_zone day_first iso_intervals escapes_bytes in_public"
+)
 """The fields of a request that say what its statement means in its session."""
 _REQUIRED: Final = object()
 

@@ -23,7 +23,7 @@ from kvql import ast, errors
 from kvql.compiler.parameters import Parameters, text_of
 from kvql.compiler.statements import has_files, transfers
 from kvql.errors import Error
-from kvql.language.dialects import KVQL, POSTGRES
+from kvql.language.dialects import KVQL, by_pragma
 from kvql.language.names import short
 from kvql.parser import Parsed
 from kvql.parser.scripts import CopyRows, Rows, WithOptions
@@ -192,7 +192,7 @@ class Runner(ABC):
         """Run any statement but the rows of a COPY. Raise its error."""
         match statement:
             case ast.UseRules(name=name):
-                self.client.dialect = POSTGRES if name == "postgres" else KVQL
+                self.client.dialect = by_pragma(name)
             case ast.Skipped(reason=reason):
                 first_line = source.partition("\n")[0].rstrip("\r")
                 self.notice(Notice(f"skipped {short(first_line)}: {reason}"), start)

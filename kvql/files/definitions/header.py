@@ -15,9 +15,8 @@ from kvql import ast, errors
 from kvql.files.definitions import older, reading
 from kvql.files.definitions.model import SEQUENCE, Definition
 from kvql.files.definitions.reading import Part, Shown
-from kvql.files.definitions.steps import DIALECTS
 from kvql.files.description import Description
-from kvql.language.dialects import KVQL
+from kvql.language.dialects import BY_STORED_NAME, FROZEN
 from kvql.language.full_names import written_name
 from kvql.language.names import in_quotes
 from kvql.language.namespace_options import CARRIED_OPTIONS
@@ -42,7 +41,7 @@ def write(shown: Shown) -> tuple[str, list[str]]:
     parts = [part for part in shown.parts if part.title not in left_out]
     if definition.view is not None:
         left_out.append("the query of the materialized view")
-        parts[:1] = [Part("table", KVQL.name, f"CREATE TABLE {in_quotes(definition.name)}")] if parts else []
+        parts[:1] = [Part("table", FROZEN.stored_name, f"CREATE TABLE {in_quotes(definition.name)}")] if parts else []
     if description.fields or description.indexes or description.declared or table or definition.comments:
         members["parts"] = [[part.rules, part.statement] for part in parts]
     members = {name: member for name, member in members.items() if member}
@@ -78,7 +77,7 @@ def _description(members: dict[str, Any]) -> Description:
         raise ValueError(options)
     if not table.keys() <= {"table", "keyed", *_OF_TABLE}:
         raise ValueError(table)
-    if not all(rules in DIALECTS and type(text) is str and text for rules, text in declared.values()):
+    if not all(rules in BY_STORED_NAME and type(text) is str and text for rules, text in declared.values()):
         raise ValueError(declared)
     return Description(
         options={name: str(value) for name, value in options.items() if name in CARRIED_OPTIONS},

@@ -11,7 +11,7 @@ from typing import Final, Generic, NamedTuple, TypeVar
 
 from kvql import ast
 from kvql.files.description import Description
-from kvql.language.dialects import KVQL, Dialect
+from kvql.language.dialects import FROZEN, Dialect
 from kvql.language.full_names import spelt, written_name
 
 TABLE: Final = "TABLE"
@@ -31,8 +31,8 @@ class Declared(NamedTuple, Generic[N]):
     """The part under KVQL's rules. A translation isn't always exact, so it serves only to compare."""
 
 
-def in_kvql(node: N) -> Declared[N]:
-    return Declared(node, KVQL, node)
+def in_frozen_rules(node: N) -> Declared[N]:
+    return Declared(node, FROZEN, node)
 
 
 class Commented(NamedTuple):

@@ -5,18 +5,16 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from kvql import ast
 from kvql.errors import Error, Reason
 from kvql.files.host import Session
-from kvql.language.dialects import KVQL, POSTGRES, Dialect
+from kvql.language.dialects import KVQL, Dialect
 from kvql.language.full_names import full_name, schema_of
 from kvql.node import changed
 from kvql.parser import parse
 from kvql.result import Result
-
-DIALECTS: Final = {one.name: one for one in (KVQL, POSTGRES)}
 
 
 def only(text: str, dialect: Dialect = KVQL) -> Any:

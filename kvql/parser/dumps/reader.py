@@ -47,7 +47,7 @@ def read(source: Reader, reading: Reading) -> Iterator[Parsed]:
 
 
 def _statements(source: Reader, reading: Reading) -> Iterator[Parsed]:
-    while reading.rules != "kvql":
+    while reading.is_dump:
         if reading.copy is not None:
             yield from _copied(source, reading.copy)
             reading.copy = None

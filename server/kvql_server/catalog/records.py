@@ -122,6 +122,12 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether members can have an earlier type of the column. Only HISTORY OF sets this; it is never stored."""
     collation: str = ""
     """The name after COLLATE. It is only shown: all collations compare code points."""
+    edition: int = 0
+    """``Dialect.edition`` of the expression. It is 0 if an earlier release has stored it."""
+
+    @property
+    def frozen_rules(self) -> bool:
+        return not self.edition
 
 
 FORMULA: Final = "\0"
@@ -173,6 +179,12 @@ class Index(msgspec.Struct, frozen=True, cache_hash=True, omit_defaults=True):
     """The positions that were declared with ASC NULLS FIRST or DESC NULLS LAST."""
     tuning: tuple[str, ...] = ()
     """PostgreSQL's storage parameters, such as ``fillfactor=70``."""
+    edition: int = 0
+    """``Dialect.edition`` of the expression. It is 0 if an earlier release has stored it."""
+
+    @property
+    def frozen_rules(self) -> bool:
+        return not self.edition
 
 
 class Constraint(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -200,6 +212,12 @@ class Constraint(msgspec.Struct, frozen=True, omit_defaults=True):
     comment: str = ""
     nulls_equal: bool = False
     """NULLS NOT DISTINCT."""
+    edition: int = 0
+    """``Dialect.edition`` of the expression. It is 0 if an earlier release has stored it."""
+
+    @property
+    def frozen_rules(self) -> bool:
+        return not self.edition
 
     @property
     def index_name(self) -> str:
@@ -221,6 +239,8 @@ class View(msgspec.Struct, frozen=True, omit_defaults=True):
     """The names that the query has for ``reads``. It is empty if these are their present names."""
     columns: tuple[tuple[int, int, str], ...] = ()
     """For each renamed column: the position of its table in ``reads``, its number, and its name in the query."""
+    edition: int = 0
+    """``Dialect.edition`` of the query. It is 0 if an earlier release has stored it."""
 
 
 class ColumnChange(msgspec.Struct, frozen=True, omit_defaults=True):

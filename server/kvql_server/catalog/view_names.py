@@ -54,6 +54,7 @@ def sights(view: View) -> dict[str, Sight]:
 def request_of(view: View) -> pb.Request:
     """Return the query with the present names of its tables. A renamed one has its earlier name as an alias."""
     request = pb.Request.FromString(a2b_base64(view.query))
+    request.frozen_rules = not (view.edition or request.postgres)
     if not view.names:
         return request
     present = {old: new for old, new in zip(view.names, view.reads, strict=True) if old != new}

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from kvql import ast, parser
-from kvql.language.dialects import KVQL, POSTGRES
+from kvql.language.dialects import BY_STORED_NAME
 from kvql.language.full_names import own_name, schema_of
 from kvql.language.names import counted
 from kvql.values import quote
@@ -22,7 +22,7 @@ _INDEXES: Final = """
 """
 _HEADINGS: Final = ("column", "type", "nullable", "default", "comment")
 _ALWAYS_SHOWN: Final = 2
-_EXACT_KINDS: Final = (KVQL.name, POSTGRES.name)
+_EXACT_KINDS: Final = tuple(BY_STORED_NAME)
 """The kinds of the rows that ``ast.Describe.as_declared`` adds."""
 
 

@@ -14,8 +14,8 @@ from kvql import ast, errors
 from kvql.client import Client
 from kvql.compiler.statements import Prepared
 from kvql.files import schemas
-from kvql.files.definitions.steps import DIALECTS, only
-from kvql.language.dialects import KVQL, Dialect
+from kvql.files.definitions.steps import only
+from kvql.language.dialects import KVQL, Dialect, by_pragma
 from kvql.language.full_names import PUBLIC, full_name, is_temporary, schema_of
 from kvql.language.generated_names import sequence_name
 from kvql.node import changed, found
@@ -56,7 +56,7 @@ def schema(client: Client, name: ast.Name | None, *, without: str = "") -> tuple
         result = client.run(_exact_script(one.text) if name is None and client.dialect is KVQL else ast.ShowCreate(one))
         # the ordinary statement returns only the text
         groups[one.text] = [
-            _parsed(row[-1], DIALECTS[row[0]] if len(row) > 1 else client.dialect) for row in result.rows
+            _parsed(row[-1], by_pragma(row[0]) if len(row) > 1 else client.dialect) for row in result.rows
         ]
         notices += result.notices
     first: _Group = []

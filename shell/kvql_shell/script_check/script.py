@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.hints import improve
-from kvql.language.dialects import KVQL, POSTGRES
+from kvql.language.dialects import by_pragma
 from kvql.node import changed
 from kvql.parser import Parsed, parse
 from kvql.parser.scripts import Rows
@@ -119,7 +119,7 @@ class Checker:
             statement = changed(statement, rows=statement.rows[:1])
         wrong_calls = [] if isinstance(item.text, Rows) else calls.mistakes(item)
         try:
-            self._rehearsal.check(statement, POSTGRES if text.reading.rules == "postgres" else KVQL, self._namespace)
+            self._rehearsal.check(statement, by_pragma(text.reading.rules), self._namespace)
         except Error as e:
             return wrong_calls or [e.at(None, item.text)]
         return wrong_calls

@@ -390,7 +390,7 @@ class Runner(runner.Runner):
             setting = f"'{value}'" if type(value) is int else "'VALUE'"
             option = f'--set "{name}={setting}" on the command line, or ' if self.ask is None else ""
             return f"use quotes to make it a string: {option}LET {name} = {setting}"
-        of_dump = self.text.reading.rules != "kvql" and not isinstance(source, Rows)
+        of_dump = self.text.reading.is_dump and not isinstance(source, Rows)
         if of_dump and error.sqlstate == errors.NOT_SUPPORTED and not self.carry_on:
             return "; ".join(
                 filter(None, [error.hint, "to load the rest, remove this statement or use kvql run --continue"])

@@ -7,6 +7,7 @@ A translation to KVQL's rules doesn't always mean the same, and may not even run
     postgres  ALTER TABLE race ADD CONSTRAINT fast CHECK (laps[1] < 60)
 
 Simple parts such as ``CHECK (id > 0)`` are *portable*: they mean the same in both dialects, and stay where they are.
+A part that needs the frozen rules of 0.10 is declared apart in the same way.
 """
 
 from __future__ import annotations
@@ -18,12 +19,13 @@ from msgspec.structs import replace
 
 from kvql import ast
 from kvql.errors import Error
-from kvql.language.dialects import KVQL, POSTGRES, Dialect, dialect_of
+from kvql.language.dialects import FROZEN, KVQL, POSTGRES, Dialect, dialect_of
 from kvql.language.names import exact
 from kvql.parser import parse
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Constraint, Field, Index, Namespace, Sequence
 from kvql_server.sql.ddl_printing.creation import Creation
+from kvql_server.sql.ddl_printing.editions import needed_dialect
 from kvql_server.sql.ddl_printing.name_qualification import AS_DECLARED
 from kvql_server.sql.ddl_printing.printing import Printer, dialect_of_view
 
@@ -49,7 +51,7 @@ class ExactScript:
         self._sequences = sequences
         self._tables = tables
         self.usual = self._creation(record, KVQL)
-        self._postgres = self._creation(record, POSTGRES)
+        self._in = {dialect: self._creation(record, dialect) for dialect in (FROZEN, POSTGRES)} | {KVQL: self.usual}
         self._has_twins = len({KVQL.name_key(one.name) for one in record.fields}) < len(record.fields)
         """Whether columns differ only in case, which only PostgreSQL's rules allow."""
 
@@ -64,14 +66,18 @@ class ExactScript:
                 case Namespace(query=None):
                     yield from self._table()
                 case Namespace() if not self._is_portable_view(text):
-                    yield POSTGRES, self._postgres.creation()
+                    assert self._record.query is not None
+                    dialect = dialect_of_view(self._record.query)
+                    yield dialect, self._in[dialect].creation()
                 case Field() if not self._is_portable_column(subject):
-                    yield POSTGRES, self._postgres.default(subject)
+                    yield self._default(subject)
                 case Constraint():
                     yield self._addition(subject)
-                case Index() if dialect_of(subject) is not KVQL:
-                    original = self._postgres.index(subject)
+                case Index() if dialect_of(subject) is POSTGRES:
+                    original = self._in[POSTGRES].index(subject)
                     yield (KVQL, text) if self._is_portable(original, text) else (POSTGRES, original)
+                case Index():
+                    yield needed_dialect(subject, self._record), text
                 case _:
                     yield KVQL, text
 
@@ -92,7 +98,7 @@ class ExactScript:
             # Without its default, an integer key would begin to count. ``creation`` then leaves that key out.
             constraints += [one for one in self.usual.table_constraints() if one not in creation.table_constraints()]
             yield KVQL, creation.creation()
-            yield from [(POSTGRES, self._postgres.default(one)) for one in apart]
+            yield from map(self._default, apart)
         # a foreign key may reference a key of the same table
         yield from map(self._addition, sorted(set(constraints), key=lambda one: (bool(one.parent), one.name)))
 
@@ -116,11 +122,10 @@ class ExactScript:
             else:
                 dialect = POSTGRES if is_twin else first
             if field.default and dialect_of(field) is not dialect:
-                own = dialect_of(field)
-                defaults.append((own, (self.usual if own is KVQL else self._postgres).default(field)))
+                defaults.append(self._default(field))
                 field = replace(field, default="")
             has_expression = bool(field.default or field.generated)
-            creation = self._postgres if has_expression and dialect is not KVQL else quoting
+            creation = self._in[POSTGRES] if has_expression and dialect is POSTGRES else quoting
             if dialect is first and not added:
                 created.append(creation.column(field))
             else:
@@ -132,7 +137,12 @@ class ExactScript:
     def _addition(self, constraint: Constraint) -> _Line:
         if self._is_portable_check(constraint):
             return KVQL, self.usual.addition(constraint)
-        return POSTGRES, self._postgres.addition(constraint)
+        dialect = dialect_of(constraint)
+        return dialect, self._in[dialect].addition(constraint)
+
+    def _default(self, field: Field) -> _Line:
+        dialect = needed_dialect(field, self._record)
+        return dialect, self._in[dialect].default(field)
 
     # ── portable parts ────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -143,8 +153,10 @@ class ExactScript:
             yield f"SELECT {printer.expression(part) if isinstance(part, Field) else printer.check(part)}"
 
     def _is_portable_column(self, field: Field) -> bool:
-        if dialect_of(field) is KVQL or not (field.default or field.generated):
+        if not (field.default or field.generated):
             return True
+        if dialect_of(field) is not POSTGRES:
+            return needed_dialect(field, self._record) is KVQL
         sql = named(field.type)
         original, translation = self._texts(field)
         if field.generated or sql.name not in _PORTABLE_TYPES or not self._is_portable(original, translation):
@@ -158,13 +170,15 @@ class ExactScript:
         return False
 
     def _is_portable_check(self, constraint: Constraint) -> bool:
-        return dialect_of(constraint) is KVQL or not constraint.check or self._is_portable(*self._texts(constraint))
+        if dialect_of(constraint) is not POSTGRES:
+            return needed_dialect(constraint, self._record) is KVQL
+        return not constraint.check or self._is_portable(*self._texts(constraint))
 
     def _is_portable_view(self, translation: str) -> bool:
         assert self._record.query is not None
-        if dialect_of_view(self._record.query) is KVQL:
-            return True
-        return not self._has_twins and self._is_portable(self._postgres.creation(), translation)
+        if (dialect := dialect_of_view(self._record.query)) is not POSTGRES:
+            return dialect is KVQL
+        return not self._has_twins and self._is_portable(self._in[POSTGRES].creation(), translation)
 
     def _is_portable(self, original: str, translation: str) -> bool:
         """Return whether a statement is its own translation, and uses only what both dialects compute alike."""

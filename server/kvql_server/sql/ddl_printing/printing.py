@@ -6,7 +6,6 @@ PostgreSQL's clients take the texts of its catalog apart with patterns, so the s
 from __future__ import annotations
 
 import re
-from base64 import b64decode
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from datetime import timedelta
@@ -22,11 +21,11 @@ from kvql.node import replaced
 from kvql.parser import parse
 from kvql.printer import unparse, words
 from kvql.printer.expressions import type_text
-from kvql.v1 import kvql_pb2 as pb
 from kvql.values import literal
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog import view_names
 from kvql_server.catalog.records import CHECK, NO_ACTION, ON_NULL, Constraint, Field, Index, Namespace, View, formula_in
+from kvql_server.catalog.view_names import request_of
 from kvql_server.sql.ddl_printing.column_resolution import Source, Sources
 from kvql_server.sql.ddl_printing.expressions import Expressions, Place
 from kvql_server.sql.ddl_printing.name_qualification import USUAL, Spelling
@@ -56,7 +55,7 @@ class _Text(NamedTuple):
 
 
 def dialect_of_view(view: View) -> Dialect:
-    return dialect_of(pb.Request.FromString(b64decode(view.query)))
+    return dialect_of(request_of(view))
 
 
 def spelt_type(field: Field) -> str:
@@ -247,8 +246,8 @@ _Columns = tuple[str, tuple[Field, ...]]
 
 
 def _translation(source: Dialect, reader: Dialect) -> Translation:
-    if source is reader:
-        return Translation(source, reader)
+    if source.postgres == reader.postgres:  # a definition with frozen rules is printed as it was written
+        return Translation(source, source)
     return ToPostgres(source, reader) if reader.prints_standard_sql else ToKvql(source, reader)
 
 

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import NamedTuple
 
-from kvql.language.dialects import KVQL, Dialect, dialect_of
+from kvql.language.dialects import FROZEN, KVQL, Dialect
 from kvql.language.full_names import spelt
 from kvql.language.generated_names import valid_index_names
 from kvql.language.names import in_quotes
@@ -26,6 +26,7 @@ from kvql.values import literal
 from kvql.values.enum_types import EnumType
 from kvql_server.catalog.records import ON_NULL, Constraint, Field, Index, Namespace, Sequence
 from kvql_server.sql.ddl_printing.creation import Creation, option_value, sequence_options
+from kvql_server.sql.ddl_printing.editions import exported_dialect
 from kvql_server.sql.ddl_printing.name_qualification import AS_DECLARED
 from kvql_server.sql.ddl_printing.printing import Printer, dialect_of_view, spelt_type, with_tuning
 
@@ -70,15 +71,15 @@ class Parts:
         for name, sequence in sequences.items():
             yield _plain(f"sequence {name}", self._sequence(name, sequence, following[name]))
         for field in record.fields:
-            dialect = dialect_of(field) if field.default or field.generated else KVQL
+            dialect = exported_dialect(field, record) if field.default or field.generated else FROZEN
             yield self._declared(f"field {field.name}", dialect, partial(self._column, field))
         for constraint in record.constraints:
-            dialect = dialect_of(constraint)
+            dialect = exported_dialect(constraint, record)
             yield self._declared(f"constraint {constraint.name}", dialect, partial(self._constraint, constraint))
         for index in record.indexes:
             if not index.constraint:
                 name = self._index_names[index.name]
-                yield self._declared(f"index {name}", dialect_of(index), partial(self._index, index))
+                yield self._declared(f"index {name}", exported_dialect(index, record), partial(self._index, index))
         for name, text in options.items():
             yield _plain(f"option {name}", f"ALTER NAMESPACE {self._table} SET ({name} = {option_value(text)})")
         for subject, target, text in self._comments(sequences):
@@ -87,8 +88,8 @@ class Parts:
 
     def _declared(self, part: str, dialect: Dialect, write: Callable[[Printer], str]) -> PartRow:
         statement = write(Printer(self._name, self._record, dialect, spelling=AS_DECLARED))
-        translation = None if dialect is KVQL else write(Printer(self._name, self._record, KVQL))
-        return PartRow(part, dialect.name, statement, translation)
+        translation = write(Printer(self._name, self._record, KVQL)) if dialect.postgres else None
+        return PartRow(part, dialect.stored_name, statement, translation)
 
     def _view(self, printer: Printer) -> str:
         return Creation(printer, {}, self._tables).creation()
@@ -143,4 +144,4 @@ def column_definition(field: Field, printer: Printer) -> str:
 
 
 def _plain(part: str, statement: str) -> PartRow:
-    return PartRow(part, KVQL.name, statement)
+    return PartRow(part, FROZEN.stored_name, statement)

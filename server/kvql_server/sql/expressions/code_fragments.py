@@ -31,6 +31,7 @@ OF_ROW: Final = 1 << 15
 AS_NAME: Final = 1 << 17
 """The planner sets this flag on a call of ``to_jsonb`` whose result is the name of a member."""
 BY_KVQL, BY_POSTGRES, BY_SESSION = (1 << bit for bit in range(19, 22))
+BY_FROZEN: Final = BY_KVQL | BY_POSTGRES
 VIEW_RULES: Final = BY_KVQL | BY_POSTGRES | BY_SESSION
 """The server sets one of these flags on the border around a part of a view: see ``view_dialect_boundaries``."""
 

@@ -12,10 +12,18 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from kvql.language.dialects import KVQL, POSTGRES
+from kvql.language.dialects import FROZEN, KVQL, POSTGRES
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions import encoding
-from kvql_server.sql.expressions.code_fragments import BY_KVQL, BY_POSTGRES, BY_SESSION, VIEW_RULES, Item, malformed
+from kvql_server.sql.expressions.code_fragments import (
+    BY_FROZEN,
+    BY_KVQL,
+    BY_POSTGRES,
+    BY_SESSION,
+    VIEW_RULES,
+    Item,
+    malformed,
+)
 from kvql_server.sql.expressions.library import casts, json_scalars
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of, rules_of_view
 
@@ -25,7 +33,7 @@ if TYPE_CHECKING:
 
 def bordered(expression: pb.Expression, rules: Rules) -> pb.Expression:
     """Return an expression that is computed under ``rules``, which are a result of ``rules_of_view``."""
-    flags = {OWN: BY_KVQL, Rules(POSTGRES): BY_POSTGRES}.get(rules, BY_SESSION)
+    flags = {OWN: BY_KVQL, Rules(FROZEN): BY_FROZEN, Rules(POSTGRES): BY_POSTGRES}.get(rules, BY_SESSION)
     return encoding.applied(pb.OP_CALL, [expression], "coalesce", flags)
 
 
@@ -33,7 +41,7 @@ def rules_in(builder: Builder, flags: int) -> Rules:
     """Return the rules inside a border with these flags."""
     if flags == BY_SESSION and builder.call is not None:
         return rules_of_view(POSTGRES, rules_of(builder.call.statement))
-    return Rules(KVQL if flags == BY_KVQL else POSTGRES)
+    return Rules({BY_KVQL: KVQL, BY_FROZEN: FROZEN}.get(flags, POSTGRES))
 
 
 @contextmanager

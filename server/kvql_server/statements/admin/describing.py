@@ -13,7 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvql import ast
-from kvql.language.dialects import KVQL, Dialect, dialect_of
+from kvql.language.dialects import FROZEN, KVQL, Dialect, dialect_of
 from kvql.language.generated_names import sequence_name
 from kvql.language.names import RESERVED, VALUE
 from kvql.language.namespace_options import display_option
@@ -28,6 +28,7 @@ from kvql_server.request.key_rule import KEYS
 from kvql_server.sql import enum_uses
 from kvql_server.sql.ddl_printing.creation import Creation, sequence_options
 from kvql_server.sql.ddl_printing.dialect_preserving_script import ExactScript
+from kvql_server.sql.ddl_printing.editions import exported_dialect
 from kvql_server.sql.ddl_printing.printing import Printer, dialect_of_view, spelt_type, with_tuning
 from kvql_server.sql.ddl_printing.statements_for_copy import Parts
 from kvql_server.sql.history import history_capacity, retention
@@ -70,10 +71,15 @@ async def show_create(transaction: Transaction, call: Call) -> Result:
         if field.identity == ON_NULL
         and await sequences.free_name(schema, name, field.name) != sequence_name(name, field.name)
     ]
-    if command.with_rules:
+    if command.with_rules or not call.dialect.postgres:
         script = ExactScript(name, record, counters, tables)
-        lines = [(dialect.name, f"{text};") for dialect, text in script.lines(options, taken)]
-        return Result(_PARTS[1:3], lines, len(lines), _left_out(script.usual))
+        lines = [(dialect, f"{text};") for dialect, text in script.lines(options, taken)]
+        if command.with_rules:
+            named = [(dialect.name, text) for dialect, text in lines]
+            return Result(_PARTS[1:3], named, len(named), _left_out(script.usual))
+        if call.dialect is FROZEN or any(dialect is FROZEN for dialect, _ in lines):  # these rules have no translation
+            rows = [(text,) for text in _with_pragmas(lines, call.dialect)]
+            return Result(_STATEMENTS, rows, len(rows), _left_out(script.usual))
     printer = Printer(name, record, call.dialect)
     creation = Creation(printer, counters, tables)
     rows = [(f"{one.text};",) for one in creation.statements(options, taken)]
@@ -86,6 +92,17 @@ async def show_create(transaction: Transaction, call: Call) -> Result:
         message = f"{name} has columns that differ only in case, so creating it requires PRAGMA rules = postgres"
         notices.append(WarningNotice(message, "use kvql copy, or SHOW CREATE TABLE on the PostgreSQL port"))
     return Result(_STATEMENTS, rows, len(rows), notices + _left_out(creation))
+
+
+def _with_pragmas(lines: list[tuple[Dialect, str]], usual: Dialect) -> Iterator[str]:
+    """Yield statements, with a PRAGMA wherever the rules change. The script ends under the ``usual`` rules."""
+    rules = usual
+    for dialect, text in [*lines, (usual, "")]:
+        if dialect is not rules:
+            rules = dialect
+            yield f"PRAGMA rules = {dialect.name};"
+        if text:
+            yield text
 
 
 def _left_out(creation: Creation) -> list[Notice]:
@@ -174,23 +191,27 @@ def _as_declared(name: str, record: Namespace, tables: Mapping[str, Namespace]) 
     def printer(dialect: Dialect) -> Printer:
         return Printer(name, record, dialect)
 
-    yield KVQL.name, None, ""
+    yield FROZEN.stored_name, None, ""
     for index in record.indexes:
         if not index.constraint:
-            text = "UNIQUE " * index.unique + printer(dialect := dialect_of(index)).index(index)
-            yield dialect.name, f"index {index.name}", text
+            text = "UNIQUE " * index.unique + printer(dialect := exported_dialect(index, record)).index(index)
+            yield dialect.stored_name, f"index {index.name}", text
     if record.unlogged or (record.tuning and record.view is None):
-        yield KVQL.name, "storage", f"CREATE {'UNLOGGED ' * record.unlogged}TABLE t{with_tuning(record.tuning)}"
+        yield (
+            FROZEN.stored_name,
+            "storage",
+            f"CREATE {'UNLOGGED ' * record.unlogged}TABLE t{with_tuning(record.tuning)}",
+        )
     for field in record.fields:
         if field.collation:
-            yield KVQL.name, f"collation {field.name}", collate(field.collation)
-        if (field.default or field.generated) and (dialect := dialect_of(field)) is not KVQL:
-            yield dialect.name, f"column {field.name}", printer(dialect).expression(field)
+            yield FROZEN.stored_name, f"collation {field.name}", collate(field.collation)
+        if (field.default or field.generated) and (dialect := dialect_of(field)).postgres:
+            yield dialect.stored_name, f"column {field.name}", printer(dialect).expression(field)
     for constraint in record.constraints:
-        if constraint.check and (dialect := dialect_of(constraint)) is not KVQL:
-            yield dialect.name, f"constraint {constraint.name}", printer(dialect).constraint(constraint)
-    if record.query is not None and (dialect := dialect_of_view(record.query)) is not KVQL:
-        yield dialect.name, "view", printer(dialect).view(tables)
+        if constraint.check and (dialect := dialect_of(constraint)).postgres:
+            yield dialect.stored_name, f"constraint {constraint.name}", printer(dialect).constraint(constraint)
+    if record.query is not None and (dialect := dialect_of_view(record.query)).postgres:
+        yield dialect.stored_name, "view", printer(dialect).view(tables)
 
 
 def _index(printer: Printer, index: Index) -> str:
@@ -198,7 +219,7 @@ def _index(printer: Printer, index: Index) -> str:
     has the clauses that KVQL only preserves, such as INCLUDE."""
     declared = {field.name for field in printer.record.fields}
     paths = [(VALUE, *path) if path and path[0] in declared and path[0] in RESERVED else path for path in index.paths]
-    plain = Index(index.name, tuple(paths), condition=index.condition, postgres=index.postgres)
+    plain = Index(index.name, tuple(paths), condition=index.condition, postgres=index.postgres, edition=index.edition)
     return "UNIQUE " * index.unique + printer.index(replace(plain, nulls_equal=index.nulls_equal))
 
 

@@ -10,8 +10,7 @@ from msgspec.structs import replace
 from kvql import errors
 from kvql.language.names import short
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog.records import CHECK, FOREIGN_KEY, Field, Index, Namespace
-from kvql_server.sql.expressions.decoding import decoded
+from kvql_server.catalog.records import CHECK, FOREIGN_KEY, Constraint, Field, Index, Namespace
 from kvql_server.statements.admin import indexes
 from kvql_server.statements.admin.tables import constraints, fields, sequences
 from kvql_server.statements.admin.tables.schema import WRONG_KIND, Schema
@@ -24,6 +23,7 @@ _PARTS: Final = frozenset(
 async def create(schema: Schema, command: pb.CreateNamespaceCommand) -> None:
     """Give a new table its own columns and constraints, and those of other tables."""
     name, added, copied = command.namespace, list(command.constraints), list[Index]()
+    checks: list[Constraint] = []
     for given in command.fields:
         if not given.like:
             await fields.add(schema, name, [given])
@@ -35,8 +35,11 @@ async def create(schema: Schema, command: pb.CreateNamespaceCommand) -> None:
         for field in source.fields:
             await schema.call.work.turn()
             await _copy(schema, name, field, parts)
-        added += _constraints(source, parts)
+        added += _keys(source) if "INDEXES" in parts else []
+        checks += [one for one in source.constraints if one.kind == CHECK and "CONSTRAINTS" in parts]
         copied += [index for index in source.indexes if not index.constraint and "INDEXES" in parts]
+    for check in checks:
+        await constraints.add_copied_check(schema, name, check)
     await constraints.add_all(schema, name, added)
     if len(copied) > indexes.INDEXES_MAX:
         raise errors.error(errors.LIMIT, f"too many indexes (the limit is {indexes.INDEXES_MAX} per namespace)")
@@ -80,20 +83,19 @@ async def _copy(schema: Schema, table: str, field: Field, parts: frozenset[str])
     kept = {part: getattr(field, part) for part, word in named.items() if word in parts}
     if field.sequence and not field.identity and "DEFAULTS" in parts:
         kept["sequence"] = await sequences.as_default(schema, f'"{field.sequence}"')
-    await schema.change_field(table, field.name, postgres=field.postgres, **kept)
+    await schema.change_field(table, field.name, postgres=field.postgres, edition=field.edition, **kept)
 
 
-def _constraints(source: Namespace, parts: frozenset[str]) -> list[pb.ConstraintDefinition]:
+def _keys(source: Namespace) -> list[pb.ConstraintDefinition]:
+    """Return a table's primary key and unique constraints, without their names."""
     return [
         pb.ConstraintDefinition(
-            name=one.name if one.kind == CHECK else "",
             kind=one.kind,
             columns=one.columns,
-            check=decoded(one.check),
             deferrable=one.deferrable,
             deferred=one.deferred,
             nulls_equal=one.nulls_equal,
         )
         for one in source.constraints
-        if one.kind != FOREIGN_KEY and ("CONSTRAINTS" if one.kind == CHECK else "INDEXES") in parts
+        if one.kind not in (CHECK, FOREIGN_KEY)
     ]

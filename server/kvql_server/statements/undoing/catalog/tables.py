@@ -17,7 +17,7 @@ PROPERTIES: Final = {
     "the type": ("type", "arguments"),
     "the collation": ("collation",),
     "NOT NULL": ("not_null",),
-    "the default": ("default", "sequence", "identity", "generated", "postgres"),
+    "the default": ("default", "sequence", "identity", "generated", "postgres", "edition"),
     "the comment": ("comment",),
 }
 """The properties of a column that are merged separately, each with its attributes of ``Field``."""
