@@ -116,8 +116,6 @@ class Reason:
     """A diff of several commits may leave out changes, because one commit reversed those of another."""
     HISTORY_FULL: Final = "history_full"
     """A limited user's commit would push earlier commits out of the history."""
-    INTEGER_DIVISION: Final = "integer_division"
-    """Integer division of an untyped field dropped a remainder."""
     INVALID_TIME: Final = "invalid_time"
     """A value isn't a valid date or timestamp."""
     JSON_OPERAND: Final = "json_operand"

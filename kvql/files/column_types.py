@@ -39,15 +39,11 @@ _SQL_NAMES: Final = {
 
 
 def declare_numbers(message: pb.Input, files: Sequence[DataFile], names: Collection[str]) -> None:
-    """Tell the server which of these columns divide as decimals, and which as integers.
-
-    The rest stay untyped, so that a dropped remainder gets a notice."""
+    """Tell the server which of these columns divide as decimals, even in the rows with whole numbers."""
     decimals = {name for file in files for name in _decimal_columns(file, names)}
     for at, name in enumerate(message.columns):
         if name in decimals:
             message.decimal_columns.append(at)
-        elif name in names and all(file.types.get(name) not in ("json", *_FRACTIONAL) for file in files):
-            message.integer_columns.append(at)
 
 
 def _decimal_columns(file: DataFile, names: Collection[str]) -> set[str]:

@@ -6,7 +6,8 @@ ask for them with ``PRAGMA rules = kvql_0_10``.
 
 Only ``dialect_of`` tests the flags of a request or a stored definition. All other code asks the dialect for one
 difference. To change the result of an expression or a statement, add an attribute with the new value to ``Dialect``,
-and give it the old value in ``_Frozen``. Never change what the frozen rules compute.
+give it the old value in ``_Frozen``, and teach ``kvql_server.catalog.frozen_rules`` which definitions it affects.
+Never change what the frozen rules compute.
 """
 
 from __future__ import annotations
@@ -81,6 +82,10 @@ class Dialect:
     """NaN is stored as NULL, as pandas means it."""
     nulls_are_largest: bool = False
     """NULL is sorted after all values, and so comes first with DESC."""
+    orders_nulls_last: bool = True
+    """An ascending ORDER BY puts NULL last."""
+    divides_fields_exactly: bool = True
+    """Dividing two integers keeps the fraction if one of them comes from a document or a file."""
     assigns_items_from_one: bool = False
     """In ``SET a[1] = …``, the subscripts of an array column count from 1."""
 
@@ -149,6 +154,10 @@ class Dialect:
         """Return a text that is equal for two names if one table or one WITH cannot have both."""
         return name if self.prefers_exact_case else name.lower()
 
+    def puts_nulls_first(self, *, descending: bool) -> bool:
+        """Return where NULL goes in an ORDER BY that has neither NULLS FIRST nor NULLS LAST."""
+        return self.nulls_are_largest if descending else not self.orders_nulls_last
+
 
 class _Postgres(Dialect):
     __slots__ = ()
@@ -181,6 +190,7 @@ class _Postgres(Dialect):
     folds_intervals = False
     nan_is_null = False
     nulls_are_largest = True
+    divides_fields_exactly = False
     assigns_items_from_one = True
 
     casts_on_assignment = True
@@ -222,6 +232,9 @@ class _Frozen(Dialect):
     frozen_rules = True
     edition = 0
 
+    orders_nulls_last = False
+    divides_fields_exactly = False
+
 
 KVQL: Final = Dialect()
 FROZEN: Final[Dialect] = _Frozen()
@@ -245,7 +258,8 @@ def dialect_of(flagged: _Flagged) -> Dialect:
 
 def by_pragma(name: str) -> Dialect:
     """Return the dialect in which a script runs after ``PRAGMA rules = name``."""
-    return {POSTGRES.name: POSTGRES, FROZEN.name: FROZEN}.get(name, KVQL)
+    # Like the frozen rules, SQLite sorts NULL first and drops the remainder of any two integers.
+    return {POSTGRES.name: POSTGRES, FROZEN.name: FROZEN, "sqlite": FROZEN}.get(name, KVQL)
 
 
 def set_dialect(request: Any, dialect: Dialect) -> None:

@@ -42,6 +42,7 @@ from kvql.mapping.values import (
     warn_of_numeric_key,
     with_floats,
 )
+from kvql.node import found
 from kvql.result import Notice
 from kvql.support.imports import load
 from kvql.support.warning import emit
@@ -757,22 +758,26 @@ async def _declared_columns(connection: AsyncConnection, quoted_name: str) -> tu
         else:
             async with connection.transaction():  # an error must not abort the caller's transaction
                 rows = await _fetch(connection, show, ())
-        definitions = [parse_statement(text) for (text,) in rows]
+        definitions = tuple([parse_statement(text) for (text,) in rows])
     except (
         errors.ProgrammingError,
         errors.DataError,
         errors.NotSupportedError,
     ):  # it's absent, or the user can't see it
         return ()
-    fields = [field for one in definitions if isinstance(one, ast.CreateNamespace) for field in one.fields]
+    # A column or a default with other rules than the rest of the table comes in a statement of its own.
+    defaults = {one.name.text for one in found(definitions, ast.Alteration) if one.name and one.action == "SET_DEFAULT"}
     columns = []
-    for field in fields:
+    for field in [one for one in found(definitions, ast.FieldDef) if one.type.name]:
         type_name = field.type.name.rstrip("[]")  # the items of an array are converted in the same way
         if type_name in SQL_TYPES:
             type_name = SQL_TYPES[type_name].name
-        column = TableColumn(type_name, is_generated=field.generated is not None, has_default=field.default is not None)
+        has_default = field.default is not None or field.name.text in defaults
+        column = TableColumn(type_name, is_generated=field.generated is not None, has_default=has_default)
         columns.append((field.name.text, column))
     return tuple(columns)
+
+
 
 
 def _check_value(key: str, value: object, encoder: object) -> None:

@@ -1358,12 +1358,12 @@ class Input(_message.Message):
 
     @_builtins.property
     def decimal_columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The indexes of the columns whose numbers are decimals, even where a cell is a whole number, and of those that have
-        only integers. They decide how `/` divides. A column that is in neither list counts as an untyped field.
-        """
+        """The indexes of the columns whose numbers are decimals, even where a cell is a whole number."""
 
     @_builtins.property
-    def integer_columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def integer_columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """has no effect"""
+
     def __init__(
         self,
         *,

@@ -156,4 +156,4 @@ def test_show_prefixes_after_from_ignores_case(words: str) -> None:
 def test_show_history_after_from_needs_no_clause() -> None:
     with kvql.connect(":memory:", autocommit=True) as con:
         con.execute("PUT a 1")
-        assert con.execute("SELECT inserted FROM (SHOW HISTORY)").fetchall() == [(1,)]
+        assert con.execute("SELECT revision FROM (SHOW HISTORY)").fetchall() == [(1,)]

@@ -22,7 +22,7 @@ from kvql.files.definitions.model import (
     Commented,
     Declared,
     Definition,
-    in_kvql,
+    in_frozen_rules,
     next_value,
     sequence_in,
 )
@@ -81,4 +81,4 @@ def _column(column: Declared[ast.FieldDef], sequences: Mapping[str, str]) -> Dec
     sequence = sequence_in(column.node.default)
     if sequence is None or sequence not in sequences:
         return column
-    return in_kvql(changed(column.node, default=next_value(sequences[sequence])))
+    return in_frozen_rules(changed(column.node, default=next_value(sequences[sequence])))

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog import frozen_rules
 from kvql_server.catalog.records import Field, View
 
 
@@ -53,8 +54,9 @@ def sights(view: View) -> dict[str, Sight]:
 
 def request_of(view: View) -> pb.Request:
     """Return the query with the present names of its tables. A renamed one has its earlier name as an alias."""
-    request = pb.Request.FromString(a2b_base64(view.query))
-    request.frozen_rules = not (view.edition or request.postgres)
+    serialized = a2b_base64(view.query)
+    request = pb.Request.FromString(serialized)
+    request.frozen_rules = not (view.edition or request.postgres) and frozen_rules.affect_query(serialized)
     if not view.names:
         return request
     present = {old: new for old, new in zip(view.names, view.reads, strict=True) if old != new}

@@ -14,7 +14,7 @@ from kvql_shell.scripts.questions import COUNT, writes_in_with
 if TYPE_CHECKING:
     from kvql.client import Client
 
-_REASONS: Final = (Reason.INTEGER_DIVISION, Reason.STRING_COMPARED_WITH_NUMBER)
+_REASONS: Final = (Reason.STRING_COMPARED_WITH_NUMBER,)
 _COMPARING: Final = (ast.Compare, ast.In, ast.Case, ast.JoinStep, ast.Combined)
 
 
@@ -38,11 +38,7 @@ def _is_plain(write: ast.Statement) -> TypeGuard[ast.Update | ast.Delete]:
 
 
 def _may_surprise(tree: Any) -> bool:
-    return any(isinstance(node, _COMPARING) or _divides(node) for node in found(tree, Node))
-
-
-def _divides(node: Node) -> bool:
-    return isinstance(node, ast.Chain) and any(operator == "/" for operator, _ in node.rest)
+    return any(isinstance(node, _COMPARING) for node in found(tree, Node))
 
 
 def _can_query(assignment: ast.Assignment) -> bool:

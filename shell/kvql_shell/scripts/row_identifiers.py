@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from kvql import ast, parser
 from kvql.errors import Error
+from kvql.node import found
 
 if TYPE_CHECKING:
     from kvql.client import Client
@@ -39,8 +40,8 @@ def naming_in(client: Client, own: str) -> Naming:
 def naming_columns(client: Client, table: str) -> list[str]:
     """Return the primary key of a table, or all columns if it has no primary key. Documents have no such columns."""
     texts = [text for (text,) in client.run(ast.ShowCreate(ast.Name(table))).rows]
-    for parsed in parser.parse_script("\n".join(texts)):
-        if isinstance(create := parsed.statement, ast.CreateNamespace):
-            keys = [one.columns for one in create.constraints if one.kind == "PRIMARY KEY"]
-            return [name.text for name in keys[0]] if keys else [field.name.text for field in create.fields]
-    return []
+    statements = tuple([parsed.statement for parsed in parser.parse_script("\n".join(texts))])
+    keys = [one.columns for one in found(statements, ast.Constraint) if one.kind == "PRIMARY KEY"]
+    if keys:
+        return [name.text for name in keys[0]]
+    return [field.name.text for field in found(statements, ast.FieldDef)]

@@ -77,7 +77,6 @@ def test_a_result_matches_or_has_a_notice(seed, tmp_path, monkeypatch):
         kvql.connect(":memory:", files=tmp_path, autocommit=True) as con,
         duckdb.connect() as duck,
     ):
-        duck.execute("SET integer_division = true")
         for name in "oc":
             duck.execute(f"CREATE TABLE {name} AS FROM read_csv(?)", [str(tmp_path / f"{name}.csv")])
             con.execute(f"CREATE TABLE typed{name} AS FROM '{name}.csv' WITH (typed = true)")
@@ -87,15 +86,15 @@ def test_a_result_matches_or_has_a_notice(seed, tmp_path, monkeypatch):
                 con.execute(f"CREATE INDEX ON documents{name} (zip)")
         for template in (*CLEAN, *DIVISIONS, *COMPARISONS):
             values = {"n": rng.randint(2, 6), "zip": code}
-            expected = normal(
-                duck.execute(COMPARISONS.get(template, template).format(o="o", c="c", **values)).fetchall()
-            )
+            meant = COMPARISONS.get(template, template).format(o="o", c="c", **values)
             for kind, source in SOURCES.items():
+                duck.execute(f"SET integer_division = {kind == 'typed table'}")  # only declared integers truncate
+                expected = normal(duck.execute(meant).fetchall())
                 text = template.format(o=source.format("o"), c=source.format("c"), **values)
                 cursor = con.execute(text)
                 rows = normal(cursor.fetchall())
-                if template in CLEAN or (template in DIVISIONS and kind in ("file", "typed table")):
+                if template not in COMPARISONS:
                     assert (rows, cursor.notices) == (expected, []), text
                 elif rows != expected:
-                    reason = Reason.INTEGER_DIVISION if template in DIVISIONS else Reason.STRING_COMPARED_WITH_NUMBER
+                    reason = Reason.STRING_COMPARED_WITH_NUMBER
                     assert any(one.reason == reason or one.severity == "WARNING" for one in cursor.notices), text

@@ -126,16 +126,16 @@ HALVES = [
     "SELECT (SELECT f.price / 2) FROM {} f",
     "SELECT price / 2 FROM {0} a FULL JOIN {0} b USING (price)",
     "WITH w (p) AS (SELECT price FROM {} UNION ALL SELECT 1) SELECT p / 2 FROM w",
-    "SELECT qty / 2 + 2.5 FROM {}",
-    "SELECT CASE price WHEN 7 THEN qty END / 2 + 2.5 FROM {}",
-    "SELECT nullif(qty, price) / 2 + 2.5 FROM {}",
+    "SELECT qty / 2 + 2 FROM {}",
+    "SELECT CASE price WHEN 7 THEN qty END / 2 + 2 FROM {}",
+    "SELECT nullif(qty, price) / 2 + 2 FROM {}",
     "SELECT price::int / 2 + 0.5 FROM {}",
 ]
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("ending", ["csv", "json", "jsonl", "xlsx", "parquet"])
-def test_division_follows_the_type_of_the_column(con, ending):
+def test_division_keeps_the_fraction(con, ending):
     con.execute(f"EXPORT ({PRICES}) TO 'p.{ending}'")
     cursors = {text: con.execute(text.format(f"'p.{ending}'")) for text in HALVES}
     found = {text: (cursor.fetchall()[0][0], cursor.notices) for text, cursor in cursors.items()}
@@ -143,13 +143,12 @@ def test_division_follows_the_type_of_the_column(con, ending):
 
 
 @pytest.mark.long
-def test_integers_that_parquet_stores_as_floats_divide_with_a_notice(con):
+def test_integers_that_parquet_stores_as_floats_divide_exactly(con):
     query = "SELECT y::float8 AS year, p::float8 AS price FROM (VALUES (1994, 7), (NULL, 7.5)) AS v (y, p)"
     con.execute(f"EXPORT ({query}) TO 'p.parquet'")
     assert declared(con, "'p.parquet'") == {"year": "integer", "price": "decimal"}
     cursor = con.execute("SELECT min(year / 10), min(price / 2) FROM 'p.parquet'")
-    assert cursor.fetchall() == [(199, 3.5)]
-    assert [notice.reason for notice in cursor.notices] == [Reason.INTEGER_DIVISION]
+    assert (cursor.fetchall(), cursor.notices) == ([(Decimal("199.4"), 3.5)], [])
     assert con.execute("SELECT min(year / 4) FROM 'p.parquet' WITH (typed = true)").fetchall() == [(498.5,)]
 
 
@@ -174,9 +173,7 @@ def test_division_in_the_shells_target(tmp_path, first_column):
     """
     command = [sys.executable, "-m", "kvql_shell.main", "p.csv", "--no-header", "--strict", "-c", script]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True)
-    assert done.stdout.split() == ["true", "1", "true", "true", "true", "0"]
-    # After a write, an integer column may contain anything.
-    assert re.findall("remainder in (.*)", done.stderr) == ["qty / 4"]
+    assert done.stdout.split() == ["true", "1.5", "true", "true", "true", "0.75"]
 
 
 @pytest.mark.long
@@ -189,7 +186,7 @@ def test_types_and_notices_cross_the_network(tmp_path, server):
         con.execute("CREATE TABLE untyped AS FROM 'p.csv'")
         con.execute("CREATE INDEX ON untyped (zip)")
         for _ in range(5):
-            cursor = con.execute("UPDATE untyped SET id = (id + 2) / ? WHERE zip = '01'", [2])
-            assert [notice.reason for notice in cursor.notices] == [Reason.INTEGER_DIVISION]
+            cursor = con.execute("UPDATE untyped SET id = 3 / (id / id * ?) WHERE zip = '01' RETURNING id", [2])
+            assert cursor.fetchall() == [(1.5,)]
             with pytest.warns(kvql.ResultWarning, match="numeric string was compared"):
                 assert con.execute("SELECT id FROM untyped WHERE zip = ?", [1]).fetchall() == []

@@ -77,12 +77,10 @@ def test_braces_in_a_template_get_a_warning(con):
 
 
 @pytest.mark.parametrize("copies", [0, 11_000])
-def test_a_top_n_query_that_returns_nulls_gets_a_notice(con, tmp_path, copies):
+def test_a_top_n_query_starts_with_values(con, tmp_path, copies):
     (tmp_path / "f.csv").write_text(ROWS + "d,5,,\n" * copies)
-    [notice] = notices(con, "SELECT upper(g) FROM 'f.csv' ORDER BY n + 1 LIMIT 2")
-    assert "NULL sorts first" in notice
-    for order in ("n", "g LIMIT 2", "n DESC LIMIT 2", "n NULLS LAST LIMIT 2", "n NULLS FIRST LIMIT 2"):
-        assert notices(con, f"SELECT g FROM 'f.csv' ORDER BY {order}") == []
+    cursor = con.execute("SELECT n IS NULL FROM 'f.csv' ORDER BY n + 1 LIMIT 2")
+    assert (cursor.fetchall(), cursor.notices) == ([(False,), (False,)], [])
 
 
 @pytest.mark.parametrize("word", ["ANTI", "SEMI", "ASOF"])

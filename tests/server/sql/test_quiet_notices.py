@@ -62,7 +62,6 @@ def test_a_correct_statement_gets_no_notice(con: kvql.Connection, statement: str
         ("SELECT key WHERE zip IS MISSING", "did you mean site.zip?"),
         ("SELECT key WHERE expires_at IS NULL", "did you mean key.expires_at?"),
         ("SELECT coalesce(city, nickname) WHERE key ^= 'u' OR key = 'n:a'", "no row has a field nickname"),
-        ("SELECT credit / 10 * 100 WHERE key = 'u:1'", "integer division dropped a remainder"),
         ("SELECT key WHERE key.ttl = -1", "use key.ttl IS NULL"),
         ("SELECT key WHERE key.ttl < 3600", "as in 3600s"),
         ("SELECT key WHERE 60 >= key.ttl", "as in 60s"),

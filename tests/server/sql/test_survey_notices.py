@@ -22,7 +22,7 @@ PUT page 'a needle in some text', user:1 ann;
 PUSH list needle, hay;
 USE main;
 """
-EXPIRY, NULLS, MEMBERS = "have an expiry time", "NULL sorts first", "not its members"
+EXPIRY, MEMBERS = "have an expiry time", "not its members"
 CASES = [
     ("INSERT INTO other SELECT * FROM main", EXPIRY),
     ("INSERT INTO other SELECT 'new:' || key, upper(value) FROM main WHERE key LIKE 'old:%'", EXPIRY),
@@ -53,10 +53,6 @@ CASES = [
     ("EXPORT (SELECT key, value, key.expires_at FROM main) TO 'a.csv'", None),
     ("EXPORT main TO 'a.kvql'", None),
     ("SELECT * FROM main", None),
-    ("SELECT key FROM main ORDER BY key.ttl LIMIT 2", NULLS),
-    ("SELECT key FROM main ORDER BY key.ttl NULLS FIRST LIMIT 2", None),
-    ("SELECT key FROM main ORDER BY key.ttl DESC LIMIT 2", None),
-    ("SELECT key FROM main WHERE key ^= 'old:' ORDER BY key.ttl LIMIT 2", None),
     ("SELECT key FROM mixed ORDER BY key.size DESC LIMIT 1", MEMBERS),
     ("SELECT sum(key.size) FROM mixed", MEMBERS),
     ("SELECT key FROM mixed WHERE value::text LIKE '%needle%'", MEMBERS),
@@ -81,7 +77,7 @@ def found(con: kvql.Connection, statement: str) -> list[str]:
     cursor = con.execute(statement)
     if cursor.description:
         cursor.fetchall()
-    return [kind for notice in cursor.notices for kind in (EXPIRY, NULLS, MEMBERS) if kind in notice.message]
+    return [kind for notice in cursor.notices for kind in (EXPIRY, MEMBERS) if kind in notice.message]
 
 
 @pytest.mark.parametrize(("statement", "expected"), CASES)
@@ -106,11 +102,10 @@ def test_large_namespaces_get_the_same_notices(con: kvql.Connection) -> None:
 
 def test_a_prepared_statement_notices_later_data(con: kvql.Connection) -> None:
     copy = "INSERT INTO other SELECT * FROM main WHERE key = 'plain:1' ON CONFLICT DO NOTHING"
-    rank = "SELECT key FROM main WHERE key ^= 'old:' ORDER BY key.ttl LIMIT 1"
     for _ in range(8):
-        assert found(con, copy) + found(con, rank) == []
-    con.executescript("EXPIRE plain:1 1h; PERSIST old:2")
-    assert found(con, copy) + found(con, rank) == [EXPIRY, NULLS]
+        assert found(con, copy) == []
+    con.execute("EXPIRE plain:1 1h")
+    assert found(con, copy) == [EXPIRY]
 
 
 @pytest.mark.parametrize(

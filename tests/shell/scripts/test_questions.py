@@ -490,11 +490,7 @@ def test_a_question_in_a_transaction_causes_no_conflict(server_of: Callable[[str
 
 @pytest.mark.parametrize("can_try", [True, False])
 @pytest.mark.parametrize(
-    ("statement", "words"),
-    [
-        ("UPDATE main SET n = n / 2", "dropped a remainder"),
-        ("DELETE FROM main WHERE n NOT IN (SELECT code FROM main)", "numeric string was compared"),
-    ],
+    ("statement", "words"), [("DELETE FROM main WHERE n NOT IN (SELECT code FROM main)", "numeric string was compared")]
 )
 def test_a_surprise_is_shown_once_and_before_the_question(statement, words, can_try, monkeypatch):
     if not can_try:

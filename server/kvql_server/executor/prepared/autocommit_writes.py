@@ -33,7 +33,6 @@ from kvql_server.transaction import Transaction
 Autocommit = Callable[[Call, Statement, Remembered | None], Awaitable[Result]]
 """A function that carries out a statement in a transaction of its own, and commits it."""
 _WRITE: Final = partial(statement_text.recording, put_in_transaction.write)
-_ONCE_PER_RUN: Final = (Reason.INTEGER_DIVISION, Reason.STRING_COMPARED_WITH_NUMBER)
 _SLIPS_MAX: Final = 20
 _AS_RUN: Final = Handled(
     Request=f"{ENVELOPE} {SETTINGS} write", WriteCommand="mode keys values statement_sizes each ttl_ms tell_revisions"
@@ -124,7 +123,7 @@ async def _one_of_run(
     total.completed += 1
     if len(total.notices) < _SLIPS_MAX:
         for notice in result.notices:
-            if notice.sqlstate == WIDE_INTEGER or notice.reason in _ONCE_PER_RUN:
+            if notice.sqlstate == WIDE_INTEGER or notice.reason == Reason.STRING_COMPARED_WITH_NUMBER:
                 if notice not in total.notices:
                     total.notices.append(notice)
             elif notice.sqlstate in (SLIP, DOUBT):

@@ -101,9 +101,10 @@ class Expressions:
         return node and self.translation.condition(self.rewritten(node, place))
 
     def order(self, node: ast.Order, expression: ast.Expression) -> ast.Order:
-        source, nulls_first = self.translation.source, node.nulls_first
-        if nulls_first is None and source.nulls_are_largest != self.translation.reader.nulls_are_largest:
-            nulls_first = node.descending == source.nulls_are_largest
+        nulls_first = node.nulls_first
+        meant = self.translation.source.puts_nulls_first(descending=node.descending)
+        if nulls_first is None and meant != self.translation.reader.puts_nulls_first(descending=node.descending):
+            nulls_first = meant
         return ast.Order(expression, node.descending, nulls_first)
 
     def _type_name(self, name: ast.TypeName) -> ast.TypeName:

@@ -78,8 +78,17 @@ class Changing(Translation):
             cast = self.operator(ast.Cast(node.operand, node.type))
             assert isinstance(cast, ast.Cast)
             return self.types.marked(ast.TryCast(cast.operand, cast.type), type_named(cast.type))
+        if self.source.divides_fields_exactly != self.reader.divides_fields_exactly and self._divides_untyped(node):
+            self.doubt(node, f"{'keeps' if self.reader.divides_fields_exactly else 'drops'} the fraction here")
         new = self._rewritten(node)
         return self._checked(super().operator(node)) if new is None else new
+
+    def _divides_untyped(self, node: ast.Expression) -> bool:
+        """Return whether an operator divides a field of a document, or a column without a type."""
+        if not (isinstance(node, ast.Chain) and node.rest[0][0] == "/"):
+            return False
+        types = [self.types.of(one) for one in operands_of(node) if not isinstance(one, ast.Call | ast.Literal)]
+        return any(sql is UNKNOWN or is_json(sql) for sql in types)
 
     def _rewritten(self, node: ast.Expression) -> ast.Expression | None:
         """Return the replacement for an operator that is known to differ."""

@@ -87,7 +87,7 @@ def notices(builder: Builder) -> list[Notice]:
         ]
     if builder.skipped.surprises and builder.reports_slips:
         parameters = {at: known.peek() for at, known in enumerate(builder.constants.parameters)}
-        out += surprises.notices(builder.skipped, parameters, builder.roundings)
+        out += surprises.notices(builder.skipped, parameters)
     if not (builder.skipped.types or builder.paths or builder.slips):
         return out
     types = {kind: count for kind, count in builder.skipped.types.items() if isinstance(kind, Type)}

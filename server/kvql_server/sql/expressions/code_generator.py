@@ -158,9 +158,6 @@ class Builder(CodeWriter):
         """The names of the fields that are compared or searched. If one has the wrong type, its row is skipped."""
         self.compared_fields: list[ComparedField] = []
         """The fields whose comparisons are checked for strings that spell numbers."""
-        self.has_checked_division = False
-        self.roundings: set[int] = set()
-        """The positions of the divisions that round a number down, as in ``credit / 10 * 10``."""
         self.unquoted: dict[Type, str] = {}
         """For the types that an ordering skips although its constant spells one: a hint on how to write it."""
         self.reads_times = False
@@ -492,16 +489,12 @@ class Builder(CodeWriter):
         return self._by_rules(step, node.name, children, partial(self._call, node.name, step))
 
     def _note_intent(self, node: Node, children: list[Item]) -> None:
-        """Record the signs that a missing field or a dropped remainder is intended, so that it gets no notice."""
+        """Record the signs that a missing field is intended, so that it gets no notice."""
         optional: Sequence[Item] = ()
         if node.op == pb.OP_IS_MISSING or (node.op == pb.OP_IS_NULL and not node.step.flags & NEGATED):
             optional = children
         elif node.op == pb.OP_CALL and node.name.lower() in ("coalesce", "ifnull"):
             optional = children[:-1]
-        elif node.op == pb.OP_MULTIPLY and self.has_checked_division:
-            for quotient, factor in (node.children, node.children[::-1]):
-                if quotient.op == pb.OP_DIVIDE and _are_same(quotient.children[1], factor):
-                    self.roundings.add(quotient.at)
         for item in optional:
             if item.location in self.paths:
                 self.paths[item.location].is_optional = True
@@ -768,12 +761,6 @@ def _names_objects(type_name: str) -> bool:
 def _is_foreign(item: Item) -> bool:
     sql = item.type.declared
     return sql is not None and class_of(sql).is_foreign
-
-
-def _are_same(a: Node, b: Node) -> bool:
-    if a.op == b.op == pb.OP_CONSTANT:
-        return bool(a.value == b.value)
-    return a.identity == b.identity != 0
 
 
 def _results(root: Node) -> list[Node]:

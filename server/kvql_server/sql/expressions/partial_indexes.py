@@ -31,10 +31,11 @@ from kvql_server.sql.expressions.index_predicates import Condition, Restriction
 from kvql_server.sql.expressions.library import implicit, types
 from kvql_server.sql.expressions.library.arrays import texts_in
 from kvql_server.sql.expressions.library.casts import TRUTHS
-from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.scope import Scope
 from kvql_server.sql.expressions.trees import CASTS, terms_of, walk
 from kvql_server.sql.expressions.typed_tree import TypedNode
+from kvql_server.sql.expressions.untyped import keeps_fraction
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.canonical import Form
@@ -197,6 +198,19 @@ def bind_stored(stored: str, scope: Scope, rules: Rules) -> TypedNode:
     builder = Builder(scope, 0, STEPS_MAX, rules=rules)
     builder.is_lenient = True
     return binder.bind(builder, tree_of(decoded(stored)))
+
+
+@lru_cache(maxsize=1024)
+def divides_fields(stored: str, fields: tuple[Field, ...]) -> bool:
+    """Return whether a stored expression of a table has a division that the frozen rules compute in another way."""
+    if not uses(decoded(stored), (pb.OP_DIVIDE,)):
+        return False
+    try:
+        root = bind_stored(stored, Scope("", fields), OWN)
+    except Error:  # it needs a running statement, as ``nextval`` does
+        return True
+    divisions = [node for node in walk([root], bool) if node.op == pb.OP_DIVIDE]
+    return any(keeps_fraction([one.item for one in node.children], OWN.dialect) for node in divisions)
 
 
 def with_all_constants(where: Condition) -> Condition:

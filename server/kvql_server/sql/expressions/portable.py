@@ -15,6 +15,7 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import SqlType, named
+from kvql_server.catalog import frozen_rules
 from kvql_server.sql.expressions import binder
 from kvql_server.sql.expressions.indexable_columns import family_of
 from kvql_server.sql.expressions.library import arrays
@@ -47,6 +48,8 @@ def has_one_meaning(condition: Node, scope: Scope, first: Rules, second: Rules) 
     """Return whether both rules surely give a condition the same result in every row."""
     if first == second:
         return True
+    if not (first.dialect.postgres or second.dialect.postgres):  # the frozen rules and today's
+        return not any(one.op in frozen_rules.AFFECTED for one in walk([condition], bool))
     tests = [one for one in walk([condition], lambda one: one.op in _LOGIC) if one.op not in _LOGIC]
     try:
         return all(_is_portable(test, scope, first, second) for test in tests)

@@ -74,8 +74,6 @@ class Slot:
     """Whether the values are positions in an array, counted from 1."""
     expression: Node | None = None
     """The expression that computes the values, unless it contains a subquery."""
-    divided_in: tuple[str, ...] = ()
-    """The untyped operands of divisions that read this slot (``surprises.Operand.field``)."""
 
     @property
     def code(self) -> str:

@@ -83,7 +83,7 @@ def translated(
         return replace(item, type=replace(item.type, array_of=element))
     if step.op == pb.OP_INDEX:
         source = operands[0].type
-        return replace(item, type=replace(item.type, item_of=source.element or source.item_of))
+        return replace(item, type=item.type.as_item_of(source.element or source.item_of))
     return item
 
 

@@ -1,12 +1,12 @@
-"""Add the checks of ``library.surprises`` to the code of divisions and comparisons that have untyped operands."""
+"""Choose the division for untyped operands, and add the checks of ``library.surprises`` to their comparisons."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
+from kvql.language.dialects import Dialect
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -16,7 +16,7 @@ from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.library import operators
 from kvql_server.sql.expressions.library.operand_coercion import NUMBERS
 from kvql_server.sql.expressions.library.operand_types import OperandType
-from kvql_server.sql.expressions.library.surprises import Comparison, Division, Operand
+from kvql_server.sql.expressions.library.surprises import Comparison
 from kvql_server.sql.expressions.library.type_mismatch_detection import Twins
 from kvql_server.sql.expressions.trees import SUBQUERY, Node
 
@@ -78,35 +78,24 @@ def divides_as_decimals(operands: Sequence[Item]) -> bool:
     return any(item.type.inferred is Type.DECIMAL for item in operands)
 
 
-def may_drop_remainder(operands: Sequence[Item]) -> bool:
-    """Return whether only the values in a row decide if a division is an integer division."""
+def keeps_fraction(operands: Sequence[Item], dialect: Dialect) -> bool:
+    """Return whether a division may meet two integers, and one of them comes from a document or a file."""
     # A constant in quotes, such as '2', counts as a number.
     may_be_integers = all(Type.INTEGER in item.types or item.kind is str for item in operands)
-    if divides_as_decimals(operands) or not may_be_integers:
+    if divides_as_decimals(operands) or not (may_be_integers and dialect.divides_fields_exactly):
         return False
-    return any(map(is_untyped_number, operands))
+    return any(map(_is_untyped_number, operands))
 
 
-def is_untyped_number(item: Item) -> bool:
+def _is_untyped_number(item: Item) -> bool:
     return item.type.is_any_number and item.type.inferred is None and not item.is_constant
 
 
-def division(builder: Builder, a: Item, b: Item) -> Callable[[Any, Any], Any]:
+def division(a: Item, b: Item, dialect: Dialect) -> Callable[[Any, Any], Any]:
     """Return the function that divides these operands."""
     if divides_as_decimals((a, b)):
         return operators.divide_as_decimals
-    if not (builder.reports_slips and may_drop_remainder((a, b))):
-        return operators.divide
-    left, right = [
-        Operand(_name(item), item.is_constant, (item.code or builder.name("t")) if is_untyped_number(item) else "")
-        for item in (a, b)
-    ]
-    for item, operand in ((a, left), (b, right)):
-        for slot in item.node.slots if item.node is not None and operand.field else ():
-            if slot.expression is not None and operand.field not in slot.divided_in:
-                slot.divided_in += (operand.field,)
-    builder.has_checked_division = True
-    return partial(Division(builder.step, left, right).divide, builder.skipped)
+    return operators.divide_exactly if keeps_fraction((a, b), dialect) else operators.divide
 
 
 # ── comparison ────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -55,14 +55,17 @@ def _listed(builder: Builder, item: Item, beside: Item) -> Item:
 
 def arithmetic(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     function = ARITHMETIC[step.op]
+    dialect = builder.rules.dialect
     a, b = _converted_operands(builder, function, operands)
     if function == "concat":
         result = result_types.of_concatenation(a.type, b.type)
         function = _concatenation(a, b)
     elif (at := _quoted_number(builder, a, b)) is not None:
         result = result_types.with_quoted_number(function, a.type, b.type, at)
-        compute = untyped.division(builder, a, b) if function == "divide" else getattr(operators, function)
+        compute = untyped.division(a, b, dialect) if function == "divide" else getattr(operators, function)
         function = builder.bind(partial(operators.with_quoted, compute, at))
+        if result.is_any_number and not (a.type.is_any_number or b.type.is_any_number):
+            result = replace(result, inferred=Type.INTEGER)  # neither operand comes from a document
     else:
         result = result_types.of_arithmetic(
             function,
@@ -71,7 +74,7 @@ def arithmetic(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
             removes_member=lambda: b.is_given and not _may_be_date(builder, b),
             are_dates=lambda: _may_be_date(builder, a) and _may_be_date(builder, b),
         )
-        if function == "divide" and (divide := untyped.division(builder, a, b)) is not operators.divide:
+        if function == "divide" and (divide := untyped.division(a, b, dialect)) is not operators.divide:
             function = builder.bind(divide)
     result = result.computed_from((a.type, b.type))
     may_glue = Type.TEXT in result.stored and any(item.is_glued or Type.JSON in item.types for item in operands)

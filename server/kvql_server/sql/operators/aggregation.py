@@ -16,7 +16,6 @@ from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.accumulators import Accumulator
 from kvql_server.sql.expressions.library.lengths import total_length
-from kvql_server.sql.expressions.library.surprises import note_decimals
 from kvql_server.sql.expressions.memory_metering import may_be_long
 from kvql_server.sql.expressions.trees import Node, Slot, blamed
 from kvql_server.sql.operators.base import Batches, Operator, columnar, peeked
@@ -25,7 +24,6 @@ from kvql_server.sql.operators.filter_limit_distinct import Distinct
 from kvql_server.sql.operators.sorting import SortKey, sort_keys
 from kvql_server.sql.operators.sources import Given
 from kvql_server.sql.scans.sorted_rows import in_order
-from kvql_server.sql.vectors.base import Vector
 
 if TYPE_CHECKING:
     from kvql_server.sql.operators.spools import Spool
@@ -50,11 +48,6 @@ class Call(NamedTuple):
     @property
     def reads(self) -> list[Slot]:
         return [*self.arguments, *([self.condition] if self.condition else []), *[key.slot for key in self.order]]
-
-    @property
-    def hides_decimals(self) -> bool:
-        """Whether a division reads the result, which can be an integer although the field also contains decimals."""
-        return bool(self.result.divided_in) and self.name in ("min", "max") and not self.order
 
     @property
     def aggregate(self) -> functions.Aggregate:
@@ -186,23 +179,7 @@ class Aggregate(Operator):
         except Error as e:
             raise await first_error(self, self.calls, e) from None
 
-    async def _noting_decimals(self, stream: Batches, call: Call) -> Batches:
-        """Pass on the batches, and record whether the argument of ``call`` has decimals, as in ``max(price) / 2``."""
-        skipped = self.context.builder.skipped
-        async for batch in stream:
-            values = batch[call.arguments[0]]
-            accepted = None if call.condition is None else batch[call.condition]
-            if batch.is_columnar and isinstance(values, Vector) and accepted is None:
-                from kvql_server.sql.vectors.notice_sample_rows import possible_decimals
-
-                values = await possible_decimals(values, self.work)
-            note_decimals(call.result.divided_in, skipped, values if accepted is None else compress(values, accepted))
-            yield batch
-
     async def _in_memory(self, stream: Batches) -> Batches:
-        for call in self.calls:
-            if call.hides_decimals:
-                stream = self._noting_decimals(stream, call)
         is_columnar, stream = await peeked(stream)
         is_columnar = is_columnar or any(batch.is_columnar for batch in self.first_rows())
         async for batch in columnar().grouping.aggregated(self, stream) if is_columnar else self._by_rows(stream):

@@ -29,8 +29,7 @@ _TYPES: Final = bytes([codec.NULL, codec.FALSE, codec.TRUE, codec.INTEGER, codec
 
 def column_types(given: pb.Input) -> dict[int, OperandType]:
     """Return the types that the client has inferred, by the indexes of their columns."""
-    types = dict.fromkeys(given.integer_columns, replace(FIELD_TYPE, inferred=Type.INTEGER))
-    types |= dict.fromkeys(given.decimal_columns, replace(FIELD_TYPE, inferred=Type.DECIMAL))
+    types = dict.fromkeys(given.decimal_columns, replace(FIELD_TYPE, inferred=Type.DECIMAL))
     for one in given.times:
         types[one.column] = replace(FIELD_TYPE, times=(one.kind, one.order, one.spelling))
     return types

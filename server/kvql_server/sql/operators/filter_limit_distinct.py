@@ -102,19 +102,16 @@ class Pass(Operator):
 class Watcher(Pass):
     """Passes its rows on, and gives a notice if one of them has NULL in ``slot``."""
 
-    def __init__(self, source: Operator, slot: Slot, notice: Notice, *, is_sorted: bool = False) -> None:
-        """``is_sorted`` says that any NULL comes first."""
+    def __init__(self, source: Operator, slot: Slot, notice: Notice) -> None:
         super().__init__(source, "", "", [slot])
         self.slot = slot
         self.notice: Notice | None = notice
         """None if the rest of the plan has turned out not to need the notice."""
-        self._is_sorted = is_sorted
 
     async def run(self) -> Batches:
         doubts = self.context.builder.skipped.doubts
         async for batch in self.inputs[0].batches():
-            rows = batch.part(0, 1) if self._is_sorted else batch
-            if self.notice and self.notice not in doubts and None in list(rows[self.slot]):
+            if self.notice and self.notice not in doubts and None in list(batch[self.slot]):
                 doubts[self.notice] = self.notice
             yield batch
 

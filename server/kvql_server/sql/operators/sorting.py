@@ -9,7 +9,7 @@ from typing import Any
 
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.sql.expressions.library.ordering import Descending, order_key
+from kvql_server.sql.expressions.library.ordering import AFTER_ALL, Descending, order_key
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Batches, Operator, chained, columnar
 from kvql_server.sql.operators.batches import Batch
@@ -23,6 +23,11 @@ class SortKey(NamedTuple):
     nulls_first: bool | None = None
     """None if NULL is smaller than all other values."""
 
+    @property
+    def moves_nulls_back(self) -> bool:
+        """Whether the key is ascending with NULL last. An index has NULL first."""
+        return not self.descending and self.nulls_first is False
+
 
 def sort_keys(batch: Batch, keys: Sequence[SortKey], reverse: bool, *last: Iterable[Any]) -> list[tuple[Any, ...]]:
     """Return for each row a tuple by which Python sorts it, if it sorts in ``reverse``. ``last`` are further columns
@@ -31,7 +36,7 @@ def sort_keys(batch: Batch, keys: Sequence[SortKey], reverse: bool, *last: Itera
     for slot, descending, nulls_first in keys:
         column: Iterable[Any] = map(order_key, batch[slot])
         if nulls_first is descending:
-            column = zip([value is None for value in batch[slot]], column, strict=True)
+            column = [AFTER_ALL if value is None else order_key(value) for value in batch[slot]]
         columns.append(column if descending is reverse else map(Descending, column))
     return list(zip(*columns, *last, strict=True)) if columns or last else [()] * batch.size
 
@@ -54,6 +59,9 @@ class Sort(Operator):
         """Counts the rows of the input, for a scan that reads an index in order until there are enough."""
         self.has_walk = False
         """Whether there is such a scan."""
+        self.unsettled: Sequence[Slot] = ()
+        """The later keys that have NULL last. The index delivers a row with NULL in one of them too early, so that row
+        doesn't count as received."""
         self.leave_index: Callable[[], None] = lambda: None
         """Lets this scan read the pairs as it would without ORDER BY."""
 
@@ -68,6 +76,7 @@ class Sort(Operator):
                 yield batch
             return
         self.leave_index()
+        self.unsettled = ()
         async for batch in self._sorted(self.again(self.inputs[0], skipped)):
             yield batch
 
@@ -88,7 +97,10 @@ class Sort(Operator):
 
     async def _counted(self, source: Batches) -> Batches:
         async for batch in source:
-            self.received.count += batch.size
+            if self.unsettled:
+                self.received.count += sum([None not in row for row in batch.rows(self.unsettled)])
+            else:
+                self.received.count += batch.size
             yield batch
 
     async def _spilled(self, stream: Batches) -> Batches:

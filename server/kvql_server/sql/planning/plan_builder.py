@@ -158,14 +158,15 @@ class Flow:
                 self.last.size *= share(terms)
 
     def sort_key(self, slot: Slot, descending: bool = False, nulls_first: bool | None = None) -> SortKey:
-        """Return a key for sorting; this may add an operator. By PostgreSQL's rules, NULL is larger than all values."""
-        is_largest = nulls_first is None and self.context.dialect.nulls_are_largest
+        """Return a key for sorting; this may add an operator. By default, the dialect decides where NULL goes."""
+        if nulls_first is None:
+            nulls_first = self.context.dialect.puts_nulls_first(descending=descending)
         key = (
             self.slots([own_order.in_utc(self.context.nodes, slot)])[0]
             if slot.type.has_written_times
             else self.sortable(*self.hashable([slot]))
         )
-        return SortKey(key, descending, descending if is_largest else nulls_first)
+        return SortKey(key, descending, nulls_first)
 
     def sort_keys(self, slot: Slot, descending: bool, nulls_first: bool | None) -> list[SortKey]:
         """Return keys with the order of ``sort_key``. For ``jsonb``, two keys are much faster than one."""
@@ -249,8 +250,10 @@ class Flow:
             rows = _of_records(rows, [*function.columns])
         added = [self.context.slot(one) for one in rows.types]
         if not is_typed and call.name == "unnest":
-            for slot, array in zip(added, types, strict=False):
-                slot.type = replace(slot.type, item_of=array.element)
+            for slot, array, node in zip(added, types, call.children, strict=False):
+                slot.type = slot.type.as_item_of(array.element)
+                if _lists_integers(node):
+                    slot.type = replace(slot.type, inferred=Type.INTEGER)
         self.context.results[call.identity] = added[0]
         return Producer(rows.call, arguments, added, call)
 
@@ -309,3 +312,11 @@ def share(conditions: Sequence[Node]) -> float:
 
 def _bytes_as_item(value: Any) -> Any:
     return None if value is None else types.of(named("bytea")).to_item(value)
+
+
+def _lists_integers(array: Node) -> bool:
+    """Return whether an array is built from constants and integer columns, whose items divide as they would alone."""
+    if array.contains:
+        return False
+    columns = [node.field or node.plain for node in walk([array], bool) if node.slots and not node.children]
+    return all(column is not None and column.type.only is Type.INTEGER for column in columns)

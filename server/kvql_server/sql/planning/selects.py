@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from kvql.result import Notice
 from kvql.support.records import NamedTuple
 from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.expressions.indexable_columns import family_of
@@ -13,7 +12,7 @@ from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import EFFECT, ROWS, SUBQUERY, VOLATILE, WINDOW, Node, Slot, terms_of, walk
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
-from kvql_server.sql.operators.filter_limit_distinct import Compute, Distinct, Filter, Limit, Pass, Watcher
+from kvql_server.sql.operators.filter_limit_distinct import Compute, Distinct, Filter, Limit, Pass
 from kvql_server.sql.operators.joins import HashJoin, Join
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import OneRow, Scan
@@ -23,16 +22,12 @@ from kvql_server.sql.planning.clauses import Clauses, Order
 from kvql_server.sql.planning.joining import Joiner
 from kvql_server.sql.planning.plan_builder import Flow
 from kvql_server.sql.planning.sources import Plan
-from kvql_server.sql.scans.index_choice import FOUND_MAX, Ordering, expected
+from kvql_server.sql.scans.index_choice import FOUND_MAX, Lookup, Ordering, expected
 from kvql_server.sql.scans.indexed import SPARE_MAX
 
 _SHORT_ROWS: Final = 4096
 """For a LIMIT up to this, the pairs are read sooner than their columns are made."""
 _PAGE_ROWS: Final = 256
-_LEADING_NULLS: Final = Notice(
-    "NULL sorts first, so the result starts with rows that have no value to sort by",
-    "to see the smallest values, add NULLS LAST after the first ORDER BY expression; NULLS FIRST keeps this order",
-)
 
 
 class _Projected(NamedTuple):
@@ -85,8 +80,6 @@ def plan(clauses: Clauses, *, is_ordered: bool, is_stable: bool) -> Plan:
         paging.follow(clauses.page, flow.last, before_bounds, may_change=is_plain)
     if lock is not None:
         flow.last = lock(flow.last)
-    if clauses.orders and clauses.is_statement and flow.context.dialect.reports_slips:
-        _watch_leading_nulls(flow, clauses, projected.orders[0])
     columns = _after_limit(flow, clauses) if late else projected.columns
     for field in clauses.optional:
         if (path := flow.context.builder.paths.get(field.location)) is not None:
@@ -117,7 +110,7 @@ def _group(flow: Flow, clauses: Clauses, *, is_ordered: bool) -> list[SortKey]:
 
 def _order_groups(flow: Flow, clauses: Clauses) -> list[SortKey]:
     """Sort the groups by their keys. If ORDER BY can do this too, only return the keys."""
-    nulls_first = False if clauses.sets else None
+    nulls_first = not (clauses.sets or flow.context.dialect.nulls_are_largest)
     compared = [flow.known[key.identity] for key in clauses.keys or () if key.identity in flow.known]
     ties = [flow.sort_key(slot, False, nulls_first) for slot in compared]
     has_windows = any(one.contains & WINDOW for one in (*clauses.computed, *clauses.qualify))
@@ -219,18 +212,6 @@ def _sort(flow: Flow, clauses: Clauses, slots: Sequence[Slot], ties: Sequence[So
     _describe_sort(sort, orders, count)
 
 
-def _watch_leading_nulls(flow: Flow, clauses: Clauses, key: Slot) -> None:
-    """Check a top-N query for NULLs, which would come last in DuckDB and PostgreSQL."""
-    first = clauses.orders[0]
-    if first.descending or first.nulls_first is not None or not clauses.command.HasField("limit"):
-        return
-    if (column := first.node.reference) is not None and not (column.found.nullable or clauses.sets):
-        declared = column.found.declared
-        if column.found.column == "key" or (declared is not None and declared.not_null):
-            return
-    flow.last = Watcher(flow.last, key, _LEADING_NULLS, is_sorted=True)
-
-
 def _describe_sort(sort: Sort, orders: Sequence[Order], count: int) -> None:
     """Give a sort its name and size in the plan. ``count`` is the number of rows that it keeps, or 0 for all."""
     if sort.context.explains:
@@ -274,6 +255,7 @@ def _use_index(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> None:
     if lookup is not None:
         access.read_in_order(scan, ordering, lookup, sort)
         sort.received.turned = _turned(scan, sort, nodes, len(ordering.fields))
+        _place_nulls(scan, sort, nodes, lookup, len(ordering.fields))
         if between or lookup.tied:
             _expect_few_rows(sort, () if scan.chosen else between)
     elif between or scan.context.transaction.abilities.sorts_keys:
@@ -287,8 +269,8 @@ def _ordering(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> Ordering:
     descending = sort.keys[0].descending
     fields: list[tuple[str, ...]] = []
     for key, node in zip(sort.keys, nodes, strict=False):
-        has_other_nulls = key.nulls_first is descending and not access.is_never_null(scan, node)
-        if (field := scan.field_of(node)) is None or key.descending is not descending or has_other_nulls:
+        field = scan.field_of(node)
+        if field is None or key.descending is not descending or _has_nulls_ahead(scan, key, node):
             break
         fields.append(field.path)
     return Ordering(fields, descending, has_more=len(fields) < len(nodes))
@@ -300,10 +282,25 @@ def _turned(scan: Scan, sort: Sort, nodes: Sequence[Node], at: int) -> tuple[int
     if field is None or field.declared is None or family_of(field.type) is None:
         return None
     key = sort.keys[at]
-    has_other_nulls = key.nulls_first is key.descending and not access.is_never_null(scan, nodes[at])
-    if has_other_nulls or key.descending is sort.keys[0].descending:
+    if _has_nulls_ahead(scan, key, nodes[at]) or key.descending is sort.keys[0].descending:
         return None
     return at, field.path
+
+
+def _has_nulls_ahead(scan: Scan, key: SortKey, node: Node) -> bool:
+    """Return whether a descending key can begin with NULLs. An index that is read backwards has them at its end."""
+    return key.descending and bool(key.nulls_first) and not access.is_never_null(scan, node)
+
+
+def _place_nulls(scan: Scan, sort: Sort, nodes: Sequence[Node], lookup: Lookup, width: int) -> None:
+    """Tell a walk through an index which keys have NULL last, although the index has it first. ``width`` is the number
+    of keys with the same direction."""
+    if lookup.tied:
+        width = lookup.tied - lookup.equal + sort.received.turn_in(lookup)
+    keys = sort.keys[:width]
+    is_moved = [key.moves_nulls_back and not access.is_never_null(scan, nodes[at]) for at, key in enumerate(keys)]
+    sort.received.postpones_nulls = is_moved[0]
+    sort.unsettled = [key.slot for at, key in enumerate(keys) if at and is_moved[at]]
 
 
 def _may_reorder(scan: Scan, sort: Sort, nodes: Sequence[Node], between: Sequence[Operator]) -> bool:

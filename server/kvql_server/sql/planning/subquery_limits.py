@@ -82,7 +82,8 @@ def _seeker(join: HashJoin, after: Sequence[Operator], last: Operator, keys: Seq
         origin = next(
             (one for one in column_lineage.origins_of(last, [key.slot for key in keys]) if one.scan is scan), None
         )
-        if origin is None or not (fields := ordering_of(origin, keys).fields):
+        fields = () if origin is None else ordering_of(origin, keys, has_any_nulls=keys[0].moves_nulls_back).fields
+        if not fields:
             return None
     usable = [index for index in scan.table.record.indexes if not (index.condition or index.nulls_equal)]
     usable = [index for index in usable if is_sorted(index, scan.table.record.fields)]
@@ -138,4 +139,5 @@ def _part(
     if not shared:
         return None
     is_exact = shared == len(rest) == len(keys) and not keys[0].descending
-    return Part(index, slots, own, keys[0].descending, 0 if is_exact else len(slots) + shared)
+    tied = 0 if is_exact else len(slots) + shared
+    return Part(index, slots, own, keys[0].descending, tied, keys[0].moves_nulls_back)

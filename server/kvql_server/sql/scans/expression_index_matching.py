@@ -20,7 +20,7 @@ from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.functions import Scalar
 from kvql_server.sql.expressions.library.signatures import TEXT
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.partial_indexes import bind_stored
+from kvql_server.sql.expressions.partial_indexes import bind_stored, divides_fields
 from kvql_server.sql.expressions.trees import Node, walk
 from kvql_server.sql.expressions.typed_tree import TypedNode
 
@@ -81,7 +81,9 @@ def _formula(stored: str, fields: tuple[Field, ...], dialect: Dialect, rules: Ru
     parts = [one.unwrapped for one in walk([root], bool)]
     ignores_rules = all(_ignores_rules(one.node) for one in parts)
     reads_padding = any(casts.is_read_raw(one.type.declared, Rules()) for one in parts)
-    if dialect is not rules.dialect and (reads_padding or not ignores_rules):
+    if dialect.postgres != rules.dialect.postgres and (reads_padding or not ignores_rules):
+        return None
+    if dialect is not rules.dialect and divides_fields(stored, fields):
         return None
     return _Formula(root.op, Forms(scope).of(root), ignores_rules)
 

@@ -35,7 +35,7 @@ from kvql_server.sql.vectors.documents import Documents, Objects, Path, Source, 
 from kvql_server.sql.vectors.kernels import Kernel
 from kvql_server.sql.vectors.kernels.comparisons import truth_of
 from kvql_server.sql.vectors.kinds import Coded, Mask, Plain, Typed, either, nulls_of, some, spread, truths
-from kvql_server.sql.vectors.notice_sample_rows import ComparisonWitness, DivisionWitness
+from kvql_server.sql.vectors.notice_sample_rows import ComparisonWitness
 
 Value: TypeAlias = Plain | Documents
 
@@ -347,9 +347,9 @@ class Call(Term):
         self._home: Source | None = None
         self.coarser: Callable[[list[Any], Work], Awaitable[Mask]] | None = None
         """Replaces operands by ones with fewer different values and the same results, except in the returned rows."""
-        self._witness: ComparisonWitness | DivisionWitness | None = None
+        self._witness: ComparisonWitness | None = None
 
-    def watch(self, witness: ComparisonWitness | DivisionWitness | None) -> Call:
+    def watch(self, witness: ComparisonWitness | None) -> Call:
         """Make the rows that a witness finds doubtful. Return this term."""
         self._witness = witness
         self._rows.has_witness = witness is not None

@@ -49,7 +49,7 @@ from kvql_server.sql.vectors.dictionary import exact
 from kvql_server.sql.vectors.kernels import Kernel, calls, jsons, kernel_selection
 from kvql_server.sql.vectors.kernels.calls import Reads
 from kvql_server.sql.vectors.kernels.searches import SEARCHES
-from kvql_server.sql.vectors.notice_sample_rows import ComparisonWitness, DivisionWitness
+from kvql_server.sql.vectors.notice_sample_rows import ComparisonWitness
 
 DEPTH_MAX: Final = 50
 """The depth from which a part of an expression is left to the code for single rows. Terms call each other."""
@@ -335,10 +335,12 @@ class Program:
             both = [(below(child), self._items[child]) for child in inner.children]
             divided = [item for _, item in both]
             quotient = kernel_selection.of_rounded_quotient(rounding)
-            if untyped.divides_as_decimals(divided):
+            keeps_fraction = untyped.keeps_fraction(divided, self._rules.dialect)
+            if keeps_fraction and not rest:
+                return None  # the result is an integer only in the rows without a remainder
+            if keeps_fraction or untyped.divides_as_decimals(divided):
                 quotient = kernel_selection.with_decimal_operand(quotient)
-            call = self._call(node.name, what, [*both, *rest], rounded, quotient)
-            return call.watch(self._witness(inner, divided, {}))
+            return self._call(node.name, what, [*both, *rest], rounded, quotient)
         if node in self._casts and inner.op == pb.OP_CALL and (field := self._field(inner, below)) is not None:
             show = json_scalars.text_function(self._items[inner.children[0]].type, self._rules)
 
@@ -369,6 +371,8 @@ class Program:
             kernel = jsons.of_numbers(kernel)
         if kernel is not None and step.op == pb.OP_DIVIDE and untyped.divides_as_decimals(items):
             kernel = kernel_selection.with_decimal_operand(kernel)
+        if kernel is not None and step.op == pb.OP_DIVIDE and untyped.keeps_fraction(items, self._rules.dialect):
+            kernel = kernel_selection.EXACT_DIVISION
         shown = (
             f"::{sql_types.shown(name)}" if cast is not None else name or _NAMES.get(step.op) or pb.Op.Name(step.op)[3:]
         )
@@ -381,14 +385,10 @@ class Program:
             call.coarser = partial(calls.coarser, period)
         return call.watch(self._witness(node, items, constants or {}))
 
-    def _witness(
-        self, node: Node, items: Sequence[Item], constants: Mapping[int, Any]
-    ) -> ComparisonWitness | DivisionWitness | None:
-        """Return the witness for a division or a test for equality, if it has an untyped operand."""
+    def _witness(self, node: Node, items: Sequence[Item], constants: Mapping[int, Any]) -> ComparisonWitness | None:
+        """Return the witness for a test for equality, if it has an untyped operand."""
         if not self._rules.dialect.reports_slips:
             return None
-        if node.op == pb.OP_DIVIDE and untyped.may_drop_remainder(items) and all(one.kind is not str for one in items):
-            return DivisionWitness([at for at, item in enumerate(items) if untyped.is_untyped_number(item)])
         if node.op == pb.OP_ANY and len(items) == 2 and not items[0].is_constant:
             is_membership = node.step.argument == (pb.OP_NE if node.step.flags & EVERY else pb.OP_EQ)
             if is_membership and 1 in constants:

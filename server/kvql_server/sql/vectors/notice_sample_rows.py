@@ -18,9 +18,8 @@ from kvql_server.sql.expressions.subquery_results import Members
 from kvql_server.sql.vectors import kinds
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.dictionary import FALSE, NULL, STEP, TRUE
-from kvql_server.sql.vectors.documents import Documents, opened, plain
-from kvql_server.sql.vectors.kernels import numbers
-from kvql_server.sql.vectors.kinds import Coded, Mask, Plain, Typed, either, pick, some
+from kvql_server.sql.vectors.documents import Documents, opened
+from kvql_server.sql.vectors.kinds import Coded, Mask, Plain, either, some
 
 _DICTIONARY_PER_ROW: Final = 64
 """If a dictionary has more unclassified values for each row of a batch, only the rows are classified."""
@@ -143,86 +142,3 @@ class ComparisonWitness:
                 if strings is not None and (numeric := await rows_with(b, NUMBER, work)) is not None:
                     mixed = either(mixed, some(strings & numeric))
         return mixed
-
-
-class DivisionWitness:
-    """Finds a row that drops a remainder, and for each of the ``untyped`` operands, a row in which it is a decimal."""
-
-    def __init__(self, untyped: Sequence[int]) -> None:
-        self._without_decimal = set(untyped)
-        self._has_remainder = False
-
-    async def rows(self, inputs: Sequence[Any], result: Plain, active: Mask, work: Work) -> list[int]:
-        found = []
-        operands = [await _as_numbers(one, work) for one in inputs[:2]]
-        for at, vector in enumerate(operands):
-            if vector.odd is not None:  # these rare numbers don't fit into the arrays
-                odd = await rows_with(vector.odd, NUMBER, work)
-                found += [] if odd is None else np.flatnonzero(odd).tolist()
-            if at in self._without_decimal and (first := _first(_decimals(vector, len(result)), active)):
-                self._without_decimal.remove(at)
-                found += first
-        # If any row has a remainder, one of the first usually does.
-        for end in (min(_PREFIX_ROWS, len(result)), len(result)):
-            if not self._has_remainder:
-                first = _first(_remainders(operands[0], operands[1], end), pick(active, slice(end)))
-                self._has_remainder = bool(first)
-                found += first
-        return found
-
-
-async def possible_decimals(column: Sequence[Any], work: Work) -> list[Any]:
-    """Return a few values of a column. If the column contains decimals, one of them is among these."""
-    vector = await _as_numbers(await opened(column, work), work)
-    rows = _first(_decimals(vector, len(column)), None) if len(column) else []
-    if vector.odd is not None and (odd := await rows_with(vector.odd, NUMBER, work)) is not None:
-        rows += np.flatnonzero(odd).tolist()
-    return [column[at] for at in rows]
-
-
-async def _as_numbers(operand: Any, work: Work) -> Typed:
-    """Return an operand as a typed vector, which has a single row for a constant."""
-    vector = await plain(operand, work)
-    if isinstance(vector, Constant):
-        vector = numbers.operand(vector) or kinds.spread(vector, 1)
-    if isinstance(vector, Typed):
-        return vector
-    return Typed(kinds.NUMBER, np.zeros(len(vector), np.int64), empty=np.ones(len(vector), np.bool_), odd=vector)
-
-
-def _has_only_integers(vector: Typed) -> bool:
-    return not (vector.marks.any() if type(vector.marks) is np.ndarray else vector.marks)
-
-
-def _has_only_decimals(vector: Typed) -> bool:
-    return bool(vector.marks.all() if type(vector.marks) is np.ndarray else vector.marks)
-
-
-def _decimals(vector: Typed, size: int) -> Mask:
-    if vector.domain != kinds.FLOAT and _has_only_integers(vector):
-        return None
-    rows = np.broadcast_to(vector.domain == kinds.FLOAT or vector.marks != 0, size)
-    return rows if vector.empty is None else rows & ~vector.empty
-
-
-def _remainders(a: Typed, b: Typed, end: int) -> Mask:
-    """Return which of the first ``end`` rows divide two integers with a remainder."""
-    if a.domain != kinds.NUMBER or b.domain != kinds.NUMBER or _has_only_decimals(a) or _has_only_decimals(b):
-        return None
-    x = _integers(a, end)
-    y = _integers(b, end)
-    # numpy divides much faster by a scalar
-    divisor = np.where(y == 0, 1, y) if len(y) > 1 or y.dtype == object else y[0] or 1
-    rounded = x // divisor
-    rounded *= divisor
-    return some(rounded != x)
-
-
-def _integers(vector: Typed, end: int) -> Array:
-    """Return the first rows of a vector, with 0 in place of everything but integers."""
-    data: Array = vector.data[:end]
-    if vector.scale:
-        data = (data if vector.scale < len(kinds.TENS) else data.astype(object)) // 10**vector.scale
-    if not _has_only_integers(vector):
-        data = data * (pick(vector.marks, slice(end)) == 0)
-    return data if vector.empty is None else data * ~vector.empty[:end]

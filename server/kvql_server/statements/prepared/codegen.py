@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from functools import lru_cache, partial
+from functools import lru_cache
 from itertools import count
 from types import CodeType
 from typing import TYPE_CHECKING, Any, Final
@@ -317,14 +317,13 @@ class Code:
         if "ttl_of" in used:
             self.variables["ttl_at"] = ttl_of
             before.insert(0, "ttl_of = ttl_at(now)")
-        if "skipped" in used or any(builder.has_checked_division for builder in builders):
+        if "skipped" in used:
             before.insert(0, "skipped.clear()")
             # this code doesn't identify its rows, so only the general path can tell which of them count as skipped
             after.append("if skipped.types or skipped.doubts or skipped.retracted is not None: raise Unusual")
             if any(builder.reports_slips for builder in builders):
                 given = ", ".join([f"{at}: {constants.parameters[at].name}" for at in sorted(self._in_expressions)])
-                roundings = frozenset().union(*[builder.roundings for builder in builders])
-                report = self.bind(partial(surprises.notices, roundings=roundings))
+                report = self.bind(surprises.notices)
                 after.append(f"if skipped.surprises: notices = {report}(skipped, {{{given}}})")
         for notes in [name for name in sorted(used) if any(self.variables.get(name) is one.notes for one in builders)]:
             before.insert(0, f"{notes}.clear()")

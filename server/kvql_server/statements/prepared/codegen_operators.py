@@ -25,8 +25,8 @@ from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.date_string_comparisons import is_other_date
 from kvql_server.sql.expressions.library.operators import divide_decimal
-from kvql_server.sql.expressions.library.ordering import Descending, group_key, order_key
-from kvql_server.sql.expressions.library.surprises import kind_of, kinds_in, note_decimals
+from kvql_server.sql.expressions.library.ordering import AFTER_ALL, Descending, group_key, order_key
+from kvql_server.sql.expressions.library.surprises import kind_of, kinds_in
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.memory_metering import may_be_long
 from kvql_server.sql.expressions.runtime import length_of
@@ -90,7 +90,7 @@ class Loops:
         self._wanted: dict[Operator, str] = {}
         """For a scan before a LIMIT: the code for the number of rows that the query needs."""
         self._sorted: dict[Operator, str] = {}
-        """For a scan that reads an index in order: the list of the rows that have reached the sort."""
+        """For a scan that reads an index in order: a function that counts the rows that have reached the sort."""
         self._searched: dict[Scan, str] = {}
         """The variable with the ``Lookup`` of each scan whose rows reach the client."""
         self._joined: dict[Operator, str] = {}
@@ -287,9 +287,9 @@ class Loops:
             read = code.bind(partial(_chosen_row if _is_by_integer_key(scan) else _chosen, scan.chosen_by))
             pairs = f"{read}(io, {storage}, {path}, {chosen}, {scan.chosen.use}, {scan.order!r})"
         elif scan.lookup is not None and scan in self._sorted:
-            rest = (
-                f"{self._lookup(scan)}, {scan.lookup.tied}, {self._sorted[scan]}, {wanted}, {code.bind(_Containers())}"
-            )
+            assert scan.received is not None
+            walk = f"{self._lookup(scan)}, {scan.lookup.tied}, {scan.received.postpones_nulls}"
+            rest = f"{walk}, {self._sorted[scan]}, {wanted}, {code.bind(_Containers())}"
             pairs = f"{code.bind(_in_order)}(io, {storage}, {path}, {rest})"
         elif scan.lookup is not None:
             is_declared = scan.lookup.declared.paths[0] in [(one.name,) for one in scan.table.record.fields]
@@ -491,7 +491,7 @@ class Loops:
         parts = []
         for slot, descending, nulls_first in keys:
             part = f"order_key({slot.variable})"
-            part = f"({slot.variable} is None, {part})" if nulls_first is descending else part
+            part = f"({AFTER_ALL} if {slot.variable} is None else {part})" if nulls_first is descending else part
             parts.append(part if descending is reverse else f"Descending({part})")
         return _tuple(parts)
 
@@ -503,11 +503,17 @@ class Loops:
             sort.inputs[0].stream()[0],
         )
         end = "" if sort.command is None else self._bounds(sort.command)[1]
+        counted = code.name("r") if sort.unsettled else rows
         if isinstance(scan, Scan) and scan.received is sort.received:
-            self._sorted[scan], self._wanted[scan] = rows, end
+            self._sorted[scan], self._wanted[scan] = f"{counted}.__len__", end
         code.add(f"{rows} = []")
+        if sort.unsettled:
+            code.add(f"{counted} = []")
         with code.block():
             kept = self._kept(sort, slots)
+            if sort.unsettled:
+                is_settled = " and ".join([f"{slot.variable} is not None" for slot in sort.unsettled])
+                code.add(f"if {is_settled}: {counted}.append(None)")
             code.add(f"{rows}.append(({self._order(sort.keys, reverse)}, {_names(kept)}))")
         code.add(*[f"{rows}.reverse()"] * (reverse and sort.reverses_ties))
         code.add(f"{rows}.sort(key={code.bind(itemgetter(0))}, reverse={reverse})")
@@ -533,10 +539,6 @@ class Loops:
                 value = f"({self._order(call.order, False)}, {value})" if call.order else value
                 code.add(f"{f'if {call.condition.variable}: ' if call.condition else ''}{values}.append({value})")
             code.add("pass")
-        for call, values in zip(calls, lists, strict=True):
-            if call.hides_decimals:
-                each_group = "" if group.is_whole else f"for {_tuple(['_', *lists])} in {groups}.values(): "
-                code.add(f"{each_group}{code.bind(partial(note_decimals, call.result.divided_in))}(skipped, {values})")
         results = [
             f"{code.bind(partial(_total, call.name, call.is_distinct, bool(call.order)))}({values})"
             if call.arguments
@@ -684,7 +686,8 @@ def _in_order(
     path: Path,
     lookup: Lookup,
     tied: int,
-    rows: list[Any],
+    postpones_nulls: bool,
+    count: Callable[[], int],
     wanted: int,
     containers: _Containers,
 ) -> Pairs:
@@ -693,7 +696,9 @@ def _in_order(
     if lookup.others:
         _check_others(io, storage, lookup)
     need(not lookup.loose or not containers.keys(io, storage, lookup))
-    rounds = indexed.Rounds(lookup.search, tied, wanted, rows.__len__)
+    rounds = indexed.Rounds(lookup.search, tied, wanted, count)
+    if postpones_nulls:
+        rounds.postpone_nulls(lookup.equal)
     while True:
         found = io.find(storage, rounds.search)
         for keys in rounds.keys(found):

@@ -35,7 +35,6 @@ def filled(python):
             "expiry time",
         ),
         ("CREATE TABLE backup AS SELECT * FROM tokens", "have an expiry time"),
-        ("SELECT name FROM tokens ORDER BY name LIMIT 1", "NULL sorts first"),
         ("SELECT key FROM mixed WHERE value::text LIKE '%needle%'", "not its members"),
         ("SELECT max(length(value::text)) FROM mixed", "not its members"),
     ],

@@ -94,7 +94,7 @@ def test_the_texts_follow_the_rules_of_the_reader() -> None:
         run(client, "CREATE VIEW own AS SELECT *, laps[0] AS lap FROM Race ORDER BY id")
         run(client, 'CREATE VIEW other AS SELECT laps[1] FROM "Race" ORDER BY id DESC', POSTGRES)
         assert run(client, "SHOW CREATE VIEW own", POSTGRES) == [
-            ('CREATE VIEW own (id, laps, lap) AS SELECT id, laps, laps[1] AS lap FROM "Race" ORDER BY id NULLS FIRST;',)
+            ('CREATE VIEW own (id, laps, lap) AS SELECT id, laps, laps[1] AS lap FROM "Race" ORDER BY id;',)
         ]
         assert run(client, "SHOW CREATE VIEW other") == [
             ("CREATE VIEW other (laps) AS SELECT laps[0] FROM Race ORDER BY id DESC NULLS FIRST;",)

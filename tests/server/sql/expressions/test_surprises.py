@@ -1,4 +1,4 @@
-"""Integer division of untyped fields, and strings that are compared with numbers, get one notice on every path."""
+"""Strings that are compared with numbers get one notice on every path."""
 
 import warnings
 from contextlib import nullcontext
@@ -12,27 +12,8 @@ from tests.soak import columns
 
 pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 
-DIVISION = [(Reason.INTEGER_DIVISION, "00000")]
-MIXED_DIVISION = [(Reason.INTEGER_DIVISION, errors.DOUBT)]
 COMPARISON = [(Reason.STRING_COMPARED_WITH_NUMBER, errors.DOUBT)]
 CASES = {
-    "SELECT qty / 2, qty / 4 FROM o": DIVISION,
-    "SELECT qty / 2 FROM o WHERE key = 'k70'": DIVISION,
-    "SELECT count(*) FROM o WHERE 4 / qty > 1": DIVISION,
-    "SELECT max(qty) / 2 FROM o": DIVISION,
-    "SELECT min(price) / 2 FROM o": MIXED_DIVISION,
-    "SELECT (max(price) - min(price)) / 2 FROM o GROUP BY qty": MIXED_DIVISION,
-    "SELECT m / 3 FROM (SELECT max(price) AS m FROM o)": MIXED_DIVISION,
-    "SELECT min(price) FILTER (WHERE zip < 60) / 2 FROM o": DIVISION,
-    "SELECT qty / 2, price / 2 FROM o": MIXED_DIVISION,
-    "SELECT sum(round(price / 2, 1)) FROM o": MIXED_DIVISION,
-    "SELECT x / '2' FROM (SELECT -price * 3 AS x FROM o)": MIXED_DIVISION,
-    "UPDATE o SET half = qty / 2 WHERE key = 'k70'": DIVISION,
-    "UPDATE o SET half = price / 2 BATCHES OF 25": MIXED_DIVISION,
-    "SELECT price::numeric / 2, div(price, 2), qty::int / 2, qty / 2.0, qty * 2 / 2, 7 / 2 FROM o": [],
-    "SELECT CASE WHEN qty = 2 THEN qty / 2 END FROM o": [],
-    "SELECT id / 2 FROM typed": [],
-    "WITH RECURSIVE r (n) AS (SELECT 9 UNION ALL SELECT n / 2 FROM r WHERE n > 1) SELECT n / 2 FROM r": [],
     "SELECT key FROM c WHERE zip = 75": COMPARISON,
     "SELECT key FROM c WHERE name = 'n75' AND zip = 75": COMPARISON,
     "SELECT key FROM c WHERE zip IN (75, 76) OR name = 'x'": COMPARISON,
@@ -110,8 +91,7 @@ def test_every_path_gives_the_same_notice(con, path):
 def test_a_prepared_lookup_follows_the_data(con):
     con.execute("CREATE INDEX ON o (zip)")
     query = "SELECT qty / ? FROM o WHERE zip = ?"
-    assert [reasons(con, query, 2, code) for code in (69, 70, 71)] == [[], DIVISION, []]
-    assert "qty::numeric / 5" in con.execute(query, (5, 70)).notices[0].hint
+    assert [reasons(con, query, 2, code) for code in (69, 70, 71)] == [[], [], []]
     con.execute("""INSERT INTO o VALUES ('new', {"zip": "071"})""")
     assert reasons(con, query, 2, 71) == COMPARISON
     con.execute("DELETE FROM o WHERE key = 'new'")
@@ -119,30 +99,22 @@ def test_a_prepared_lookup_follows_the_data(con):
 
 
 def test_many_writes_get_one_notice(con):
-    cursor = con.executemany("UPDATE o SET half = qty / 5 WHERE key = ?", [(f"k{n}",) for n in range(10, 40)])
-    assert [notice.reason for notice in cursor.notices] == [Reason.INTEGER_DIVISION]
+    cursor = con.executemany("UPDATE c SET name = zip = 5 WHERE key = ?", [(f"k{n}",) for n in range(71, 90)])
+    assert [notice.reason for notice in cursor.notices] == [Reason.STRING_COMPARED_WITH_NUMBER]
 
 
 def test_python_warns_only_about_likely_mistakes(con):
     with warnings.catch_warnings():
         warnings.simplefilter("error", kvql.ResultWarning)
         con.execute("SELECT qty / 2 FROM o").fetchall()
-    for text in ("SELECT price / 2 FROM o", "SELECT key FROM c WHERE zip = 75"):
-        with pytest.warns(kvql.ResultWarning):
-            con.execute(text).fetchall()
+    with pytest.warns(kvql.ResultWarning):
+        con.execute("SELECT key FROM c WHERE zip = 75").fetchall()
 
 
 @pytest.mark.parametrize(
     ("template", "written", "results"),
     [
-        ("SELECT {} FROM o x WHERE key = 'k50'", "x.price / 2", [3.5, 3]),
         ("SELECT count(*) FROM o JOIN c ON {}", "c.zip = o.zip", [19, 0]),
-        ("SELECT {} FROM o WHERE key = 'k50'", "(price + qty * 2) / 2", [5.5, 5]),
-        ("SELECT {} FROM o WHERE key = 'k50'", "9 / -abs(qty)", [-4.5, -4]),
-        ("SELECT {} FROM o WHERE key = 'k50'", "max(price) OVER (ORDER BY zip) / 2", [3.5, 3]),
-        ("SELECT {} FROM o WHERE zip IN (50, 51)", "min(price) / count(*)", [3.5, 3]),
-        ("SELECT {} FROM o WHERE key = 'k50' GROUP BY price + 2", "(price + 2) / 2", [4.5, 4]),
-        ("UPDATE o SET half = {} WHERE key = 'k50' RETURNING half", "price * 3 / 2", [10.5, 10]),
         ("SELECT count(*) FROM o JOIN c ON {}", "coalesce(c.zip, 'none') = o.zip + 1", [19, 0]),
     ],
 )
@@ -160,11 +132,11 @@ def test_an_ordering_says_how_to_compare_the_skipped_strings(con):
     assert (cursor.fetchall(), cursor.notices) == ([(9,)], [])
 
 
-@pytest.mark.parametrize("rows", ["key = 'k70'", "zip >= 70"])
+@pytest.mark.parametrize("rows", ["key = 'k75'", "n >= 70"])
 def test_the_hint_of_a_prepared_statement_shows_its_current_parameters(con, rows):
     for added in range(0, 24, 2):
-        [notice] = con.execute(f"SELECT (qty + ?) / 2 FROM o WHERE {rows}", [added]).notices
-        assert f"(qty + {added})::numeric / 2" in notice.hint
+        [notice] = con.execute(f"SELECT zip = n + ? FROM c WHERE {rows}", [added + 100]).notices
+        assert f"TRY_CAST((n + {added + 100}) AS numeric)" in notice.hint
 
 
 @pytest.mark.parametrize("operator", ["EXCEPT", "WHERE zip IN"])

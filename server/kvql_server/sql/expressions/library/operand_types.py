@@ -74,8 +74,8 @@ class OperandType:
     item_of: SqlType | None = None
     """The same for one such item."""
     inferred: Type | None = None
-    """For a number that comes from a file's columns: INTEGER or DECIMAL, as DESCRIBE shows them. The cells keep their
-    own types, so ``stored`` allows both. Only division depends on this."""
+    """DECIMAL for a file's decimal column, and INTEGER for numbers that no document or file supplies, such as the
+    counter of a recursive query. ``stored`` allows both types. Only division depends on this."""
 
     @property
     def is_any_number(self) -> bool:
@@ -90,6 +90,11 @@ class OperandType:
         if Type.DECIMAL in inferred:
             return replace(self, inferred=Type.DECIMAL)
         return replace(self, inferred=Type.INTEGER) if inferred == {Type.INTEGER} else self
+
+    def as_item_of(self, element: SqlType | None) -> OperandType:
+        """Return this type for an item of an array, whose declared items have the type ``element``."""
+        is_integer = element is not None and element.stored is Type.INTEGER
+        return replace(self, item_of=element, inferred=Type.INTEGER if is_integer else self.inferred)
 
     @property
     def element(self) -> SqlType | None:

@@ -406,6 +406,17 @@ def divide_as_decimals(a: Any, b: Any) -> Any:
     return divide(a, Decimal(b) if type(a) is int and type(b) is int else b)
 
 
+def divide_exactly(a: Any, b: Any) -> Any:
+    """Compute ``a / b`` for the numbers of documents and files, so that 6 / 2 is 3 and 7 / 2 is 3.5."""
+    if type(a) is not int or type(b) is not int or not b:
+        return divide(a, b)
+    if not a % b:
+        return _integer(a // b)
+    quotient = divide_decimal(Decimal(a), Decimal(b))
+    # A quotient with more than 16 digits is rounded to a whole number.
+    return int(quotient) if quotient == int(quotient) else quotient.normalize(EXACT)
+
+
 def modulo(a: Any, b: Any) -> Any:
     """Compute ``a % b``, the remainder of a division. It has the sign of the first operand."""
     if a is None or b is None:

@@ -24,6 +24,9 @@ from kvql.values.json_text import too_deep
 _NULL, _BOOLEAN, _NUMBER, _NAN, _INTERVAL, _TIMESTAMP, _TEXT, _BYTES, _ARRAY, _OBJECT = range(10)
 """The order of the types, for sorting values of different types. NaN comes after all other numbers."""
 
+AFTER_ALL: Final = (_OBJECT + 1,)
+"""Sorts after every result of ``order_key``."""
+
 _RANKS: Final[dict[type, int]] = {
     bool: _BOOLEAN,
     Decimal: _NUMBER,

@@ -1,18 +1,15 @@
-"""Notice the two results of untyped fields that surprise people, and that a declared type would have prevented.
+"""Notice when an untyped field compares a numeric string with a number, as in ``zip = 5201`` for ``'05201'``.
 
-* ``price / 2`` is 3 if the price is 7, but 3.75 if it is 7.50.
-* ``zip = 5201`` is false if the ZIP code is the string ``'05201'``.
-
-The results stay as they are. While a statement runs, its checks record what they see in ``Skipped.surprises``.
-Afterwards, ``notices`` turns the records into at most one notice of each kind. A notice quotes no stored value, so it
-doesn't depend on the order in which a plan reads its rows.
+While a statement runs, its checks record what they see in ``Skipped.surprises``. Afterwards, ``notices`` turns the
+records into at most one notice. It quotes no stored value, so it doesn't depend on the order in which a plan reads
+its rows.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping, Sequence
-from decimal import Decimal
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
@@ -95,93 +92,17 @@ class Comparison(NamedTuple):
         return result
 
 
-class Operand(NamedTuple):
-    """An operand of a division."""
-
-    name: Name
-    is_constant: bool
-    field: str
-    """Identifies an untyped operand within its statement. It is empty for a typed one."""
-
-
-class Division:
-    """A division that has an untyped operand. ``step`` is its position in the statement."""
-
-    __slots__ = ("left", "right", "step")
-
-    def __init__(self, step: int, left: Operand, right: Operand) -> None:
-        self.step = step
-        self.left = left
-        self.right = right
-
-    def divide(self, skipped: Skipped, a: Any, b: Any) -> Any:
-        """Compute ``a / b``. Record a dropped remainder, and the fields that contain decimals."""
-        if type(a) is int and type(b) is int:
-            if b and a % b:
-                skipped.surprises[self] = a, b
-            if a >= 0 and b > 0:
-                return a // b
-        else:
-            if self.left.field and type(a) in _FRACTIONS:
-                skipped.surprises[self.left.field] = None
-            if self.right.field and type(b) in _FRACTIONS:
-                skipped.surprises[self.right.field] = None
-            if type(a) is Decimal and type(b) is int and b:  # this shortcut pays for the check
-                return operators.divide_decimal(a, Decimal(b))
-        return operators.divide(a, b)
-
-
-_FRACTIONS: Final = frozenset({Decimal, float})
 ALREADY_WARNED: Final = object()
 """Recorded by a comparison that gets a warning from ``type_mismatch_detection``, which makes the notice redundant."""
 
 
-def note_decimals(fields: Sequence[str], skipped: Skipped, values: Iterable[Any]) -> None:
-    """Record decimals among the values from which an aggregate picks the operand of a division."""
-    if not _FRACTIONS.isdisjoint(map(type, values)):
-        skipped.surprises.update(dict.fromkeys(fields))
-
-
-def notices(skipped: Skipped, parameters: Mapping[int, Any], roundings: Container[int]) -> list[Notice]:
-    """Return the notices for a statement that has read all its rows. See ``OperandPrinter`` for ``parameters``.
-
-    ``roundings`` has the positions of the divisions that are meant to drop their remainder.
-    """
-    records = skipped.surprises
-    division: Division | None = None
-    comparison: Comparison | None = None
-    has_decimals = False
-    for record in records:
-        if type(record) is Division:
-            is_mixed = record.left.field in records or record.right.field in records
-            if record.step in roundings and not is_mixed:
-                continue
-            # Prefer a field with decimals, and then the first division in the statement.
-            if division is None or (is_mixed, division.step) > (has_decimals, record.step):
-                division = record
-                has_decimals = is_mixed
-        elif type(record) is Comparison and (comparison is None or record.key < comparison.key):
-            comparison = record
-    found = []
-    if division is not None:
-        a, b = records[division]
-        left = a if division.left.is_constant else division.left.name.text(parameters)
-        right = b if division.right.is_constant else division.right.name.text(parameters)
-        found.append(_division_notice(left, right, division.left.field != "", has_decimals))
-    if comparison is not None and ALREADY_WARNED not in records:
-        found.append(_comparison_notice(*[name.text(parameters) for name in comparison.names]))
-    return found
-
-
-@lru_cache(maxsize=128)
-def _division_notice(left: str | int, right: str | int, is_left_untyped: bool, has_decimals: bool) -> Notice:
-    message = f"integer division dropped a remainder in {left} / {right}"
-    if has_decimals:
-        message += ", although other rows have decimals"
-    exact = f"{left}::numeric / {right}" if is_left_untyped else f"{left} / {right}::numeric"
-    hint = f"to keep the fraction, use {exact}; to drop it in every row, use div({left}, {right})"
-    notice = Notice(message, hint, errors.DOUBT) if has_decimals else Notice(message, hint)
-    return notice.about(reason=Reason.INTEGER_DIVISION)
+def notices(skipped: Skipped, parameters: Mapping[int, Any]) -> list[Notice]:
+    """Return the notices for a statement that has read all its rows. See ``OperandPrinter`` for ``parameters``."""
+    comparisons = [record for record in skipped.surprises if type(record) is Comparison]
+    if not comparisons or ALREADY_WARNED in skipped.surprises:
+        return []
+    first = min(comparisons, key=attrgetter("key"))
+    return [_comparison_notice(*[name.text(parameters) for name in first.names])]
 
 
 @lru_cache(maxsize=128)

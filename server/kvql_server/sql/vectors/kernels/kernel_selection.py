@@ -387,6 +387,9 @@ def of_shown_cast(sql: SqlType) -> Kernel | None:
     return of_numbers
 
 
+EXACT_DIVISION: Final = pure(numbers.divide_exactly, is_slow=True)
+
+
 def with_decimal_operand(kernel: Kernel) -> Kernel:
     """Return the kernel of a division that treats integers as decimals."""
 

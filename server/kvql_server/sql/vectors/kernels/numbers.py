@@ -209,6 +209,36 @@ def divide(left: Plain, right: Plain) -> Answer:
     return number_of(data * WIDE_TENS[scale - scales] if scales.min() < scale else data, scale, marks, empty, aside)
 
 
+def divide_exactly(left: Plain, right: Plain) -> Answer:
+    """Divide as ``operators.divide_exactly`` does: a quotient of two integers has only the digits that it needs."""
+    if not (both := operands(left, right)) or FLOAT in (both[0].domain, both[1].domain):
+        return divide(left, right)
+    a, b = both
+    answer = divide(Typed(NUMBER, a.data, a.scale, np.maximum(a.marks, 1), a.empty, a.odd), right)
+    are_integers = (a.marks | b.marks) == 0
+    if answer is None or not np.any(are_integers):
+        return answer
+    quotient, aside = answer
+    assert isinstance(quotient, Typed)
+    digits = _needed_digits(quotient.data, quotient.scale)
+    marks = np.where(are_integers, digits + (digits > 0), quotient.marks)
+    return number_of(quotient.data, quotient.scale, marks, quotient.empty, aside)
+
+
+def _needed_digits(data: Array, scale: int) -> Array:
+    """Return how many digits each number has after its point, without trailing zeros."""
+    digits = np.full(len(data), scale)
+    rows = np.flatnonzero(data % 10 == 0)
+    rest = data[rows] if scale < len(TENS) else data[rows].astype(object)
+    left = digits[rows]
+    for count in [2**power for power in reversed(range(scale.bit_length()))]:
+        has_zeros = (left >= count) & (rest % 10**count == 0)
+        rest = np.where(has_zeros, rest // 10**count, rest)
+        left -= count * has_zeros
+    digits[rows] = left
+    return digits
+
+
 def _long_division(x: Array, y: Array, scales: Array, scale: int) -> Array | None:
     """Return quotients that are rounded to ``scales`` digits and have ``scale``, or None if they need wide numbers."""
     if x.dtype == object or (step := len(str(LIMIT // Typed(NUMBER, y).top)) - 1) < 3:

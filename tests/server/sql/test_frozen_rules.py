@@ -1,0 +1,167 @@
+"""Definitions that were stored under the rules of 0.10 keep their meaning, wherever they are copied."""
+
+from dataclasses import dataclass
+from decimal import Decimal
+
+import pytest
+from kvql_shell.scripts.row_identifiers import naming_columns
+
+import kvql
+from kvql.files.definitions import comparison, reading
+
+OLD = """
+PRAGMA rules = kvql_0_10;
+CREATE TABLE t (
+    id int PRIMARY KEY,
+    j jsonb CHECK (j.n / 2 <> 4),
+    price int CHECK (price > 0),
+    half numeric GENERATED ALWAYS AS (j.n / 2) STORED
+);
+CREATE VIEW halves AS SELECT id, j.n / 2 AS half FROM t;
+CREATE VIEW cheapest AS SELECT id FROM t ORDER BY price LIMIT 1;
+CREATE VIEW prices AS SELECT id, price FROM t;
+CREATE TABLE docs (n any, email text, exact any, whole any);
+INSERT INTO docs (key, n, email) VALUES ('a', 7, 'A@x');
+CREATE UNIQUE INDEX by_half ON docs ((n / 2));
+CREATE INDEX by_email ON docs (lower(email));
+PRAGMA rules = kvql;
+INSERT INTO t (id, j, price) VALUES (1, '{"n": 7}', 5), (2, '{"n": 7}', NULL);
+"""
+
+
+@pytest.fixture
+def con(tmp_path):
+    with kvql.connect(tmp_path / "store", autocommit=True) as connection:
+        connection.executescript(OLD)
+    with kvql.connect(tmp_path / "store", autocommit=True, files=tmp_path) as connection:
+        yield connection
+
+
+def sqlstate(con, text):
+    with pytest.raises(kvql.Error) as failure:
+        con.execute(text)
+    return failure.value.sqlstate
+
+
+def definition(con, name):
+    return "\n".join(text for (text,) in con.execute(f"SHOW CREATE {name}"))
+
+
+def check_table(con, name):
+    con.execute(f"""INSERT INTO {name} (id, j) VALUES (3, '{{"n": 5}}')""")
+    assert con.execute(f"SELECT half, j.n / 2 FROM {name} WHERE id = 3").fetchall() == [(2, Decimal("2.5"))]
+    assert sqlstate(con, f"""INSERT INTO {name} (id, j) VALUES (4, '{{"n": 9}}')""") == "23514"
+
+
+def check_views(con):
+    assert con.execute("SELECT half FROM halves WHERE id = 1").fetchall() == [(3,)]
+    assert con.execute("SELECT id FROM halves WHERE half = 3 ORDER BY id").fetchall() == [(1,), (2,)]
+    assert con.execute("SELECT * FROM cheapest").fetchall() == [(2,)]
+    assert con.execute("SELECT id FROM prices ORDER BY price LIMIT 1").fetchall() == [(1,)]
+
+
+def test_old_definitions_keep_their_meaning(con):
+    check_views(con)
+    check_table(con, "t")
+    assert sqlstate(con, "INSERT INTO docs (key, n) VALUES ('b', 6)") == "23505"
+
+
+def test_new_definitions_have_the_new_meaning(con):
+    con.execute("CREATE VIEW exact AS SELECT j.n / 2 AS half FROM t ORDER BY price LIMIT 1")
+    con.execute("CREATE VIEW outer_view AS SELECT half, half / 2 AS quarter FROM halves WHERE id = 1")
+    assert con.execute("SELECT * FROM exact").fetchall() == [(Decimal("3.5"),)]
+    assert con.execute("SELECT * FROM outer_view").fetchall() == [(3, Decimal("1.5"))]
+    assert "PRAGMA" not in definition(con, "VIEW exact")
+
+
+def test_a_write_through_an_old_view_finds_the_rows_that_it_shows(con):
+    assert con.execute("DELETE FROM halves WHERE half = 3").rowcount == 2
+
+
+def test_like_copies_the_rules(con):
+    con.execute("CREATE TABLE u (LIKE t INCLUDING ALL)")
+    check_table(con, "u")
+
+
+def test_a_restored_table_keeps_its_rules(con):
+    con.execute("DROP TABLE t CASCADE")
+    con.execute("RESTORE REVISION ?", (con.last_revision,))
+    check_views(con)
+    check_table(con, "t")
+
+
+def test_show_create_names_the_rules_only_where_they_matter(con):
+    assert "PRAGMA" not in definition(con, "VIEW prices")
+    with kvql.connect(":memory:", autocommit=True) as other:
+        for name in ("TABLE t", "VIEW halves", "VIEW cheapest", "VIEW prices"):
+            other.executescript(definition(con, name))
+        other.execute("""INSERT INTO t (id, j, price) VALUES (1, '{"n": 7}', 5), (2, '{"n": 7}', NULL)""")
+        check_views(other)
+        check_table(other, "t")
+
+
+def test_an_export_keeps_old_and_new_rules(con, tmp_path):
+    con.execute("ALTER TABLE t ADD COLUMN exact numeric GENERATED ALWAYS AS (j.n / 2) STORED")
+    con.executescript("EXPORT t TO 't.kvql'")
+    with kvql.connect(":memory:", autocommit=True, files=tmp_path) as other:
+        other.executescript("IMPORT FROM 't.kvql' INTO t")
+        check_table(other, "t")
+        assert other.execute("SELECT exact FROM t WHERE id = 3").fetchall() == [(Decimal("2.5"),)]
+
+
+def test_a_query_uses_an_old_index_only_if_both_meanings_agree(con):
+    assert "index" in str(con.execute("EXPLAIN SELECT key FROM docs WHERE lower(email) = 'a@x'").fetchall())
+    assert con.execute("SELECT key FROM docs WHERE n / 2 = 3").fetchall() == []
+    assert con.execute("SELECT key FROM docs WHERE n / 2 = 3.5").fetchall() == [("a",)]
+
+
+def test_the_pragma_lasts_until_the_end_of_its_script(con):
+    con.executescript("PRAGMA rules = kvql_0_10; UPDATE docs SET whole = n / 2;")
+    con.execute("UPDATE docs SET exact = n / 2")
+    assert con.execute("SELECT whole, exact FROM docs").fetchall() == [(3, Decimal("3.5"))]
+
+
+def test_an_old_view_keeps_the_order_of_distinct_values(con):
+    view = "CREATE VIEW {} AS SELECT array_agg(DISTINCT price) AS prices FROM t"
+    con.executescript(f"PRAGMA rules = kvql_0_10; {view.format('before')}")
+    con.execute(view.format("after"))
+    assert con.execute("SELECT * FROM before, after").fetchall() == [([None, 5], [5, None])]
+
+
+def test_a_division_of_declared_integers_needs_no_pragma(con):
+    table = "CREATE TABLE typed (id int PRIMARY KEY, half int GENERATED ALWAYS AS (id / 2) STORED CHECK (half / 2 < 9))"
+    con.executescript(f"PRAGMA rules = kvql_0_10; {table}; CREATE INDEX ON typed ((id / 3))")
+    assert "PRAGMA" not in definition(con, "TABLE typed")
+    assert "index" in str(con.execute("EXPLAIN SELECT key FROM typed WHERE id / 3 = 1").fetchall())
+
+
+def test_a_dict_and_the_shell_see_the_parts_that_are_declared_separately(con, tmp_path):
+    @dataclass
+    class Row:
+        id: int
+        data: bytes | None = None
+
+    con.execute("ALTER TABLE t ADD COLUMN exact numeric GENERATED ALWAYS AS (j.n / 2) STORED")
+    con.execute("ALTER TABLE t ADD COLUMN data bytea DEFAULT 'hi'::bytea")
+    assert naming_columns(con._client, "t") == ["id"]
+    with kvql.open(tmp_path / "store", namespace="t", type=Row) as rows:
+        assert [row.data for row in rows.values()] == [b"hi", b"hi"]
+
+
+def test_a_copy_tells_the_two_meanings_apart(con):
+    table = "CREATE TABLE {} (id int PRIMARY KEY, n any, half numeric GENERATED ALWAYS AS (n / 2) STORED)"
+    con.executescript(f"PRAGMA rules = kvql_0_10; {table.format('before')}; INSERT INTO before (id, n) VALUES (1, 7)")
+    con.execute(table.format("after"))
+    before, after = [reading.read(con._client, name) for name in ("before", "after")]
+    assert comparison.compare(before, after).serious == ["field half"]
+
+
+def test_an_old_index_with_another_meaning_does_not_stand_in_for_a_new_one(con):
+    con.execute("CREATE UNIQUE INDEX IF NOT EXISTS ON docs ((n / 2))")
+    assert definition(con, "TABLE docs").count("UNIQUE INDEX") == 2
+
+
+def test_show_create_warns_if_a_division_has_no_translation(con):
+    con.executescript("PRAGMA rules = postgres; CREATE VIEW other AS SELECT n / 2 AS half FROM docs")
+    with pytest.warns(kvql.ResultWarning, match="n / 2 keeps the fraction"):
+        con.execute("SHOW CREATE VIEW other")
