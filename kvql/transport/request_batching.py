@@ -475,9 +475,8 @@ class Conversation:
                 exchange.begin_again()
                 again.append(exchange)
             else:
-                exchange.fail(
-                    cause if untouched or changes_nothing(exchange.request) else outcome_unknown(cause.message)
-                )
+                unknown = commit_unknown(exchange.request, cause) or outcome_unknown(cause.message)
+                exchange.fail(cause if untouched or changes_nothing(exchange.request) else unknown)
                 self._stop(exchange)
         self._dead_lanes |= self._transactions - {e.request.lane for e in again}
         self._transactions.clear()
@@ -543,7 +542,7 @@ class Conversation:
                 kept.append(exchange)
                 continue
             if exchange.lost_at and not changes_nothing(exchange.request):
-                exchange.fail(outcome_unknown(cause.message))
+                exchange.fail(commit_unknown(exchange.request, cause) or outcome_unknown(cause.message))
             else:
                 exchange.fail(errors.error(cause.sqlstate, cause.message, hint=cause.hint).about(**cause.facts))
             self._stop(exchange)
