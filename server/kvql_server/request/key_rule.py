@@ -33,14 +33,20 @@ def allows_text(record: Namespace) -> bool:
 
 def padded(record: Namespace | None, keys: Sequence[str]) -> Sequence[str]:
     """Return the keys that a user means. In a table whose primary key is one integer, ``42`` is ``000000000042``."""
-    if record is None or not record.keyed or (primary := record.primary_key) is None:
+    if record is None or not record.keyed or padded_column(record) is None:
         return keys
+    return [key.zfill(12) if key.isascii() and key.isdigit() else key for key in keys]
+
+
+def padded_column(record: Namespace) -> str | None:
+    """Return the name of a table's primary key if it is one integer, so that the keys are padded with zeros."""
+    if not record.keyed or (primary := record.primary_key) is None:
+        return None
 
     from kvql.values.sql_types import named  # a program without tables starts without it
 
-    if [named(field.type).stored for field in record.fields if field.name in primary.columns] != [Type.INTEGER]:
-        return keys
-    return [key.zfill(12) if key.isascii() and key.isdigit() else key for key in keys]
+    types = [named(field.type).stored for field in record.fields if field.name in primary.columns]
+    return primary.columns[0] if types == [Type.INTEGER] else None
 
 
 def rule_of(transaction: Transaction, namespace: str, record: Namespace) -> KeyRule:

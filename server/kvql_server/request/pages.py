@@ -31,7 +31,7 @@ class Pages:
         self.convert: Callable[[list[tuple[Any, ...]]], list[tuple[Any, ...]]] | None = None
         """A function that gets each page, and returns the rows to send."""
         self.at_end: Callable[[], Awaitable[None]] | None = None
-        """A function that is called after the last row, to add notices to the result that are known only then."""
+        """A function that is called after the last row. It can add notices to the result, or fail as a row does."""
         self.check: Callable[[], Awaitable[None]] | None = None
         """A function that raises an error if the user may no longer read the rows. It is called about once a second."""
         self._checked_s = time.monotonic()
@@ -65,6 +65,9 @@ class Pages:
             if self.check is not None and time.monotonic() - self._checked_s > running_request.CHECK_S:
                 await self.check()
                 self._checked_s = time.monotonic()
+            if page is None and self.at_end is not None:
+                await self.at_end()
+                self.at_end = None
         except (Error, MemoryError) as raised:
             error = raised if isinstance(raised, Error) else memory_error(raised)
             self._error = errors.error(error.sqlstate, error.message)  # a copy: its traceback refers to this object
@@ -74,9 +77,6 @@ class Pages:
                 del error  # or it would keep this call and the rows alive
         except EngineError as e:
             raise engine_error(e) if self.on_error is None else self.on_error(engine_error(e)) from e
-        if page is None and self.at_end is not None:
-            await self.at_end()
-            self.at_end = None
         return page if page is None or self.convert is None else self.convert(page)
 
     def close(self) -> None:

@@ -12,6 +12,7 @@ A statement can run others, and what they inherit depends on how their call was 
     written         inherited                           inherited
     records_reads   inherited                           inherited
     sent            the client's request                inherited
+    contains_view   false                               inherited
     open_report     inherited                           inherited
     find_affected   inherited                           inherited
 
@@ -81,6 +82,8 @@ class SqlContext(Struct, eq=False):
     """Whether the statement is a write or part of one, so that its commit records the paths that its plans read."""
     sent: pb.Request | None = None
     """The client's request, if the server has derived this statement from it. Hints may quote only this request."""
+    contains_view: bool = False
+    """Whether the server has copied the expressions of a view into the statement, as for a write through the view."""
     open_report: ReportOpener | None = None
     """Opens SHOW DIFF or SHOW HISTORY after FROM. The executor provides it, because those statements are built on top
     of queries, and a query can't import them."""

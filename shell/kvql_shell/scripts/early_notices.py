@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, TypeGuard
 
 from kvql import ast
-from kvql.errors import Reason
 from kvql.node import Node, found
 from kvql.result import Notice
 from kvql_shell.scripts import side_effects
@@ -14,7 +13,6 @@ from kvql_shell.scripts.questions import COUNT, writes_in_with
 if TYPE_CHECKING:
     from kvql.client import Client
 
-_REASONS: Final = (Reason.STRING_COMPARED_WITH_NUMBER,)
 _COMPARING: Final = (ast.Compare, ast.In, ast.Case, ast.JoinStep, ast.Combined)
 
 
@@ -30,7 +28,7 @@ def of_change(client: Client, statement: ast.Statement, source: str, parameters:
     if result is None and _is_plain(write) and (query := _as_query(write)) is not None:
         result = client.run(query, parameters or None, source=source)
         result.rows = list(result.rows)
-    return [one for one in result.notices if one.reason in _REASONS or one.severity == "WARNING"] if result else []
+    return [one for one in result.notices if one.severity == "WARNING"] if result else []
 
 
 def _is_plain(write: ast.Statement) -> TypeGuard[ast.Update | ast.Delete]:

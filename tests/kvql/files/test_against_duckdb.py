@@ -1,4 +1,4 @@
-"""Queries on untidy files give DuckDB's result or a notice, whether they read the file, a table or documents."""
+"""Queries on untidy files give DuckDB's result, a notice or an error, from the file, a table or documents."""
 
 import random
 from collections import Counter
@@ -9,7 +9,6 @@ import pytest
 from kvql_server.sql.operators import client_row_scans
 
 import kvql
-from kvql.errors import Reason
 from tests.repetitions import enough
 from tests.soak import columns
 
@@ -91,10 +90,13 @@ def test_a_result_matches_or_has_a_notice(seed, tmp_path, monkeypatch):
                 duck.execute(f"SET integer_division = {kind == 'typed table'}")  # only declared integers truncate
                 expected = normal(duck.execute(meant).fetchall())
                 text = template.format(o=source.format("o"), c=source.format("c"), **values)
-                cursor = con.execute(text)
-                rows = normal(cursor.fetchall())
+                try:
+                    cursor = con.execute(text)
+                    rows = normal(cursor.fetchall())
+                except kvql.ProgrammingError as error:
+                    assert (error.sqlstate, template in COMPARISONS) == ("42883", True), text
+                    continue
                 if template not in COMPARISONS:
                     assert (rows, cursor.notices) == (expected, []), text
-                elif rows != expected:
-                    reason = Reason.STRING_COMPARED_WITH_NUMBER
-                    assert any(one.reason == reason or one.severity == "WARNING" for one in cursor.notices), text
+                elif rows != expected:  # a code with a leading zero is a string, which matches no number
+                    assert "zip" in template and not rows, text

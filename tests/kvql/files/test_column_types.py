@@ -188,5 +188,7 @@ def test_types_and_notices_cross_the_network(tmp_path, server):
         for _ in range(5):
             cursor = con.execute("UPDATE untyped SET id = 3 / (id / id * ?) WHERE zip = '01' RETURNING id", [2])
             assert cursor.fetchall() == [(1.5,)]
-            with pytest.warns(kvql.ResultWarning, match="numeric string was compared"):
-                assert con.execute("SELECT id FROM untyped WHERE zip = ?", [1]).fetchall() == []
+            assert con.execute("SELECT id FROM untyped WHERE zip = ?", [1]).fetchall() == []  # '01' is no number
+            with pytest.raises(kvql.ProgrammingError) as raised:
+                con.execute("SELECT id FROM untyped WHERE price = ?", ["7"])
+            assert raised.value.reason == Reason.STRING_COMPARED_WITH_NUMBER

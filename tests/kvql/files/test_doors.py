@@ -147,7 +147,7 @@ def test_the_columns_of_a_target_match_in_any_case(tmp_path):
         "SELECT count(*) WHERE city = 'Ulm'": [(2,)],
         "SELECT x.CITY FROM a x JOIN a y ON y.ID = x.ID + 2": [("Ulm",)],
         "SELECT count(*) FROM a x JOIN a y USING (city)": [(5,)],
-        "SELECT count(value.city)": [(0,)],
+        "SELECT count(value['city'])": [(0,)],
         "UPDATE a SET city = upper(city) WHERE ID = 3 RETURNING value.City": [("BONN",)],
         "SELECT min(city)": [("BONN",)],
     }

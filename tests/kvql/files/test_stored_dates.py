@@ -57,9 +57,15 @@ def fill(load: Importer, kind: str, copies: int = 1) -> None:
 
 
 def doubts(load: Importer, query: str) -> list[str]:
-    cursor = load.con.execute(query)
-    cursor.fetchall()
-    return [one.message for one in cursor.notices if "compared as a string" in one.message]
+    """Return the message with which a query is refused because of its dates, or an empty list."""
+    try:
+        cursor = load.con.execute(query)
+        cursor.fetchall()
+    except kvql.ProgrammingError as error:
+        assert "compared as a string" in error.message
+        return [error.message]
+    assert not any("compared as a string" in one.message for one in cursor.notices)
+    return []
 
 
 @pytest.mark.parametrize("kind", ["text", pytest.param("any", marks=pytest.mark.long)])
@@ -103,7 +109,7 @@ def test_today_as_a_text_is_a_date(load: Importer) -> None:
         pytest.param("any", 3000, marks=pytest.mark.long),
     ],
 )
-def test_a_query_warns_only_about_dates(load: Importer, kind: str, copies: int) -> None:
+def test_a_query_fails_only_for_dates(load: Importer, kind: str, copies: int) -> None:
     fill(load, kind, copies)
     for condition in WRONG:
         assert doubts(load, f"SELECT count(*) FROM t WHERE {condition}"), condition
@@ -113,7 +119,7 @@ def test_a_query_warns_only_about_dates(load: Importer, kind: str, copies: int) 
         assert not doubts(load, f"SELECT count(*) FROM t WHERE {condition}"), condition
 
 
-def test_a_repeated_join_warns_each_time(load: Importer) -> None:
+def test_a_repeated_join_fails_each_time(load: Importer) -> None:
     fill(load, "text")
     for _ in range(8):
         assert doubts(load, "SELECT id FROM t JOIN cal ON day = since")
@@ -144,7 +150,7 @@ def test_the_shell_reports_a_new_table_beside_its_warning() -> None:
 
 
 def test_the_hint_for_an_expression() -> None:
-    with kvql.connect(":memory:") as con:
+    with kvql.connect(":memory:", autocommit=True) as con:
         con.execute('PUT a {"at": "03/14/2026"}')
-        with pytest.warns(kvql.ResultWarning, match=r"use to_date\(…, 'MM/DD/YYYY'\)"):
+        with pytest.raises(kvql.ProgrammingError, match=r"use to_date\(…, 'MM/DD/YYYY'\)"):
             con.execute("SELECT key WHERE coalesce(at, '') > '2026-01-01'").fetchall()

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from kvql_server.sql.operators import client_row_scans
 
+import kvql
 from kvql.files.readers import delimited
 from kvql.result import WarningNotice
 from tests.kvql.files.importer import Importer
@@ -181,12 +182,11 @@ def test_import_adds_leading_zeros_and_nothing_else(load: Importer) -> None:
 
 @pytest.mark.parametrize("copies", [1, 6000])
 @pytest.mark.parametrize("test", [">= '2015-05-01'", "= '2015-11-02'"])
-def test_kept_dates_beside_an_iso_constant_get_a_warning(load: Importer, copies: int, test: str) -> None:
+def test_kept_dates_beside_an_iso_constant_are_refused(load: Importer, copies: int, test: str) -> None:
     load("c\n" + "2015/01/30\n2015/11/02\n" * copies)
-    cursor = load.con.execute(f"SELECT count(*) FROM main WHERE c {test}")
-    cursor.fetchall()
-    [notice] = cursor.notices
-    assert "is compared as a string" in notice.message and "use c::timestamp" in notice.hint
+    with pytest.raises(kvql.ProgrammingError, match="is compared as a string") as raised:
+        load.con.execute(f"SELECT count(*) FROM main WHERE c {test}").fetchall()
+    assert "use c::timestamp" in raised.value.hint
     assert column(load, f"SELECT count(*) FROM main WHERE c::timestamp {test}") == [copies]
 
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+import kvql
 from tests.kvql.files.importer import Importer
 
 PENS = [{"name": "pen", "n": 1}, {"name": "ink", "n": 2}]
@@ -270,5 +271,5 @@ def test_an_archive_with_one_file(load: Importer) -> None:
 
 def test_the_hint_for_a_name_with_a_dot(load: Importer) -> None:
     load("user.name,user.age\nAnn,31\n")
-    cursor = load.con.execute("SELECT user.name")
-    assert (cursor.fetchall(), cursor.notices[0].hint) == ([(None,)], 'did you mean "user.name"?')
+    with pytest.raises(kvql.ProgrammingError, match=r'did you mean "user\.name"\?'):
+        load.con.execute("SELECT user.name").fetchall()

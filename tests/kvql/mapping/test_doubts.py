@@ -59,5 +59,7 @@ def test_the_hint_does_not_suggest_a_statement_that_would_turn_documents_into_st
 def test_the_hint_for_a_field_in_json_text_reads_that_field():
     with closing(kvql.connect(":memory:", autocommit=True)) as con:
         con.execute("PUT a ?", ['{"plan": "wrong", "value": {"plan": "right"}}'])
-        [notice] = con.execute("SELECT value.value.plan").notices
-        assert con.execute(f"SELECT {notice.hint.partition(' use ')[2]}").fetchall() == [("right",)]
+        with pytest.raises(kvql.ProgrammingError, match="strings that contain JSON") as caught:
+            con.execute("SELECT value.value.plan")
+        spellings = [advice.partition(" use ")[2] for advice in caught.value.hint.split("; ")]
+        assert [con.execute(f"SELECT {one}").fetchall() for one in spellings] == [[("right",)], [(None,)]]

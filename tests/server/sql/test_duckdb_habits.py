@@ -70,8 +70,8 @@ def test_describe_accepts_select_star(con):
     assert con.execute("DESCRIBE SELECT * FROM read_csv('f.csv')").fetchall() == expected
 
 
-def test_braces_in_a_template_get_a_warning(con):
-    with pytest.warns(kvql.ResultWarning, match="placeholders"):
+def test_braces_in_a_template_are_refused(con):
+    with pytest.raises(kvql.DataError, match="placeholders"):
         con.execute("SELECT format('{:.2f}', n) FROM 'f.csv'").fetchall()
     assert notices(con, "SELECT format('{%s}', n), format('{}') FROM 'f.csv'") == []
 

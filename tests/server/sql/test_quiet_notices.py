@@ -58,19 +58,31 @@ def test_a_correct_statement_gets_no_notice(con: kvql.Connection, statement: str
         ("SELECT key WHERE value > 5 AND value < 9 AND key LIKE '%:c'", "1 row skipped: value is TEXT"),
         ("SELECT key WHERE credit > 5 AND city = 'Bonn'", "1 row skipped: credit is TEXT"),
         ("SELECT key WHERE credit > 5 AND credit + 1 < 99", "1 row skipped"),
-        ("SELECT key WHERE citty IS NULL", "did you mean city?"),
         ("SELECT key WHERE zip IS MISSING", "did you mean site.zip?"),
         ("SELECT key WHERE expires_at IS NULL", "did you mean key.expires_at?"),
         ("SELECT coalesce(city, nickname) WHERE key ^= 'u' OR key = 'n:a'", "no row has a field nickname"),
-        ("SELECT key WHERE key.ttl = -1", "use key.ttl IS NULL"),
-        ("SELECT key WHERE key.ttl < 3600", "as in 3600s"),
-        ("SELECT key WHERE 60 >= key.ttl", "as in 60s"),
     ],
 )
 def test_a_doubtful_statement_gets_one_notice(con: kvql.Connection, statement: str, expected: str) -> None:
     for _ in range(4):
         (notice,) = notices(con, statement)
         assert expected in notice
+
+
+@pytest.mark.parametrize(
+    ("statement", "expected"),
+    [
+        ("SELECT key WHERE citty IS NULL", "did you mean city?"),
+        ("SELECT key WHERE key.ttl = -1", "use key.ttl IS NULL"),
+        ("SELECT key WHERE key.ttl < 3600", "as in 3600s"),
+        ("SELECT key WHERE 60 >= key.ttl", "as in 60s"),
+    ],
+)
+def test_a_mistaken_statement_is_refused(con: kvql.Connection, statement: str, expected: str) -> None:
+    for _ in range(4):
+        with pytest.raises(kvql.ProgrammingError) as caught:
+            notices(con, statement)
+        assert expected in str(caught.value.hint)
 
 
 def test_another_event_is_not_taken_for_metadata(con: kvql.Connection) -> None:

@@ -74,10 +74,15 @@ def con(tmp_path: Path) -> Iterator[kvql.Connection]:
 
 
 def found(con: kvql.Connection, statement: str) -> list[str]:
-    cursor = con.execute(statement)
-    if cursor.description:
-        cursor.fetchall()
-    return [kind for notice in cursor.notices for kind in (EXPIRY, MEMBERS) if kind in notice.message]
+    try:
+        cursor = con.execute(statement)
+        if cursor.description:
+            cursor.fetchall()
+    except kvql.ProgrammingError as error:
+        if MEMBERS not in error.message:
+            raise
+        return [MEMBERS]
+    return [EXPIRY for notice in cursor.notices if EXPIRY in notice.message]
 
 
 @pytest.mark.parametrize(("statement", "expected"), CASES)

@@ -489,9 +489,7 @@ def test_a_question_in_a_transaction_causes_no_conflict(server_of: Callable[[str
 
 
 @pytest.mark.parametrize("can_try", [True, False])
-@pytest.mark.parametrize(
-    ("statement", "words"), [("DELETE FROM main WHERE n NOT IN (SELECT code FROM main)", "numeric string was compared")]
-)
+@pytest.mark.parametrize(("statement", "words"), [("DELETE FROM main WHERE code > 1 OR n > 1", "rows skipped")])
 def test_a_surprise_is_shown_once_and_before_the_question(statement, words, can_try, monkeypatch):
     if not can_try:
         monkeypatch.setattr("kvql_shell.scripts.side_effects.dry_run", lambda *_: None)
@@ -504,6 +502,12 @@ def test_a_surprise_is_shown_once_and_before_the_question(statement, words, can_
     before, after = out.getvalue().split("Continue?")
     assert (before.count(words), after.count(words)) == (1, 0)
     assert "2 pairs" in after
+
+
+def test_a_number_beside_a_numeric_string_fails_without_a_question() -> None:
+    asked, printed = typed("""PUT d {"n": 7, "code": "7"}; DELETE FROM main WHERE n NOT IN (SELECT code FROM main);""")
+    assert not asked
+    assert "cannot compare a numeric string with a number" in printed
 
 
 @pytest.mark.parametrize("rest", ["key = 'x'", "key = upper(key) WHERE value > 0", "value = 1, key.revision = 1"])

@@ -18,7 +18,7 @@ from itertools import islice
 from typing import Final
 
 from kvql.changes import of_table, summed
-from kvql.errors import DOUBT, SLIP, WIDE_INTEGER, Error, Reason
+from kvql.errors import DOUBT, SLIP, WIDE_INTEGER, Error
 from kvql.protocol.fast_path_fields import ENVELOPE, SETTINGS, Handled
 from kvql.result import Result
 from kvql_server.executor import on_demand
@@ -123,7 +123,7 @@ async def _one_of_run(
     total.completed += 1
     if len(total.notices) < _SLIPS_MAX:
         for notice in result.notices:
-            if notice.sqlstate == WIDE_INTEGER or notice.reason == Reason.STRING_COMPARED_WITH_NUMBER:
+            if notice.sqlstate == WIDE_INTEGER:
                 if notice not in total.notices:
                     total.notices.append(notice)
             elif notice.sqlstate in (SLIP, DOUBT):

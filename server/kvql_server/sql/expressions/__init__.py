@@ -14,11 +14,11 @@ Start with ``binder`` and ``code_generator``. An expression goes through these s
    pairs at once. The generated code calls the functions in ``runtime`` and ``library``.
 
 ``access_path`` and ``index_predicates`` work out which keys and index entries a condition needs. Among the subpackages,
-``postgres`` applies PostgreSQL's typing rules, ``likely_mistakes`` warns about statements that probably don't do what
+``postgres`` applies PostgreSQL's typing rules, ``likely_mistakes`` finds statements that probably don't do what
 was meant, and ``decompiler`` turns a request back into a syntax tree.
 """
 
-from kvql_server.sql.expressions.batch_function_builder import notices, page_function, test_function
+from kvql_server.sql.expressions.batch_function_builder import notices, page_function, refuse_mistakes, test_function
 from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.code_generator import Builder
 from kvql_server.sql.expressions.conditions import condition_of, like_path
@@ -34,5 +34,6 @@ __all__ = [
     "like_path",
     "notices",
     "page_function",
+    "refuse_mistakes",
     "test_function",
 ]

@@ -15,11 +15,13 @@ from kvql.values import Type
 from kvql.values.texts import shorten
 from kvql_server.engines.base import Page
 from kvql_server.request.memory import WIDE_CELLS, row_bytes_max
+from kvql_server.sql.expressions import untyped
 from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.code_generator import Builder
-from kvql_server.sql.expressions.fields import IN_TEXT, FieldPath, resembles_path, shown
+from kvql_server.sql.expressions.fields import IN_TEXT, FieldPath, shown
 from kvql_server.sql.expressions.library import surprises
 from kvql_server.sql.expressions.library.operators import SKIPPED_NUMERIC_STRING
+from kvql_server.sql.expressions.library.refusals import Refusal
 from kvql_server.sql.expressions.memory_metering import Meter, may_be_long
 from kvql_server.sql.expressions.scope import Scope, nearest_column
 
@@ -77,35 +79,58 @@ _CONFUSED: Final = (Type.TEXT, Type.INTEGER, Type.DECIMAL, Type.FLOAT)
 _NO_TIME: Final = "a string is treated as a timestamp only if it is in ISO 8601 format, such as '2026-01-02T03:04:05Z'"
 
 
+def refuse_mistakes(builder: Builder) -> None:
+    """Raise an error if the rows that a statement has read show that it is a mistake. A write calls this before it
+    commits."""
+    skipped = builder.skipped
+    if builder.tolerates_mistakes or not (builder.notes or skipped.doubts or skipped.types):
+        return
+    if refusals := [one for one in (*builder.notes, *skipped.doubts.values()) if isinstance(one, Refusal)]:
+        raise min(refusals).error()
+    if mismatch := untyped.first_mismatch(builder):
+        raise mismatch.error(_parameters(builder))
+    if not all(isinstance(kind, Type | surprises.Comparison) for kind in skipped.types):
+        from kvql_server.sql.expressions.likely_mistakes import reporting
+
+        if error := reporting.refusal(builder, reporting.counted_slips(builder)):
+            raise error
+
+
+def _parameters(builder: Builder) -> dict[int, Any]:
+    return {at: known.peek() for at, known in enumerate(builder.constants.parameters)}
+
+
 def notices(builder: Builder) -> list[Notice]:
-    """Return the notices for the user after a statement has read all its rows. They report rows that were skipped
-    because their value has the wrong type, and fields that exist in no row."""
+    """Return the notices for the user after a statement has read all its rows, unless ``refuse_mistakes`` fails.
+
+    They report rows that were skipped because their value has the wrong type, and fields that exist in no row."""
+    refuse_mistakes(builder)
     out = [*builder.notes]
     if builder.skipped.doubts:
         out += sorted({notice for notice in builder.skipped.doubts.values() if notice and notice not in out})[
             :_ABSENT_TOLD_MAX
         ]
-    if builder.skipped.surprises and builder.reports_slips:
-        parameters = {at: known.peek() for at, known in enumerate(builder.constants.parameters)}
-        out += surprises.notices(builder.skipped, parameters)
+    out = [WarningNotice(one.message, one.hint) if isinstance(one, Refusal) else one for one in out]
+    if builder.tolerates_mistakes and (mismatch := untyped.first_mismatch(builder)):
+        hint = mismatch.error(_parameters(builder)).hint
+        out.append(WarningNotice("a numeric string was compared with a number, which it never matches", hint))
     if not (builder.skipped.types or builder.paths or builder.slips):
         return out
     types = {kind: count for kind, count in builder.skipped.types.items() if isinstance(kind, Type)}
     if types:
         out.append(_skipped_rows(builder, types))
     declared = {(field.name,) for field in builder.scope.fields}
-    asked = [path for path in dict.fromkeys(builder.paths.values()) if path.asked]
+    asked = [path for path in dict.fromkeys(builder.paths.values()) if path.asked and not path.is_excluded]
     missing = [path for path in asked if not path.found and path.steps not in declared]
     # OLD and NEW can lack the same field
     reported = [path for path in missing if not path.is_optional or _may_be_mistaken(path, builder.scope)]
     out += dict.fromkeys([absent(path, builder.scope) for path in reported[:_ABSENT_TOLD_MAX]])
     if len(reported) > _ABSENT_TOLD_MAX:
         out.append(Notice(f"{len(reported) - _ABSENT_TOLD_MAX:,} more fields were not found in any row"))
-    has_slips = builder.slips or len(types) < len(builder.skipped.types)
-    if has_slips or any(path.in_items or any(map(resembles_path, path.steps)) for path in missing):
+    if builder.slips or len(types) < len(builder.skipped.types):
         from kvql_server.sql.expressions.likely_mistakes import reporting
 
-        out += reporting.of_builder(builder, missing)
+        out += reporting.of_builder(builder)
     return out
 
 

@@ -180,6 +180,16 @@ class Builder(CodeWriter):
         """The name that ``current_user`` stands for. It is empty if the expression belongs to no session."""
         self.shows_notices = True
         """Whether the user gets notices. If not, a condition that can never be TRUE is an error."""
+        self.tolerates_mistakes = False
+        """Whether the statement must run as it was written, because it is, or contains, a stored definition."""
+        self.is_in_view = False
+        """Whether the query of a view is being planned."""
+        self.own_steps: int | None = None
+        """The number of steps in the statement itself, if the steps of views follow them."""
+        self.field_names: set[str] = set()
+        """The names of the fields that may be refused as misspelt. ``value['name']`` doesn't add to them."""
+        self.padded_keys: dict[str, str] = {}
+        """The primary key column of each table whose keys are padded integers, by the code of its key."""
         self.is_lenient = False
         """Whether a constant that cannot be converted stays as it is. Otherwise the statement fails."""
         self._new_values: set[Node] = set()
@@ -220,6 +230,21 @@ class Builder(CodeWriter):
         return self.shows_notices and self.rules.dialect.reports_slips
 
     @property
+    def is_stored(self) -> bool:
+        """Whether the operand that is being translated is part of a view."""
+        return self.is_in_view or (self.own_steps is not None and self.step > self.own_steps)
+
+    @property
+    def checks_mistakes(self) -> bool:
+        """Whether the operand that is being translated gets the checks that can make its statement fail."""
+        return self.reports_slips and not self.is_stored
+
+    @property
+    def may_refuse(self) -> bool:
+        """Whether a mistake in the operand that is being translated is an error, before any row is read."""
+        return self.call is not None and not (self.tolerates_mistakes or self.is_stored)
+
+    @property
     def is_costly(self) -> bool:
         """Whether the constants are too long to compute all that follows from them in advance."""
         return self._foldable < 0
@@ -234,6 +259,7 @@ class Builder(CodeWriter):
         made = cls(scope, now, call.settings.expression_steps_max, known, check, call.principal.name, context.constants)
         made.rules, made.call = rules_of(call.statement), call
         made.bytes_max = operand_bytes_max(call)
+        made.tolerates_mistakes = context.contains_view or bool(call.principal.expands)
         return made
 
     def scratch(self) -> Builder:
@@ -404,7 +430,12 @@ class Builder(CodeWriter):
         """Translate one node, whose operands are ``children``."""
         step, op = node.step, node.op
         if op == pb.OP_COLUMN:
-            return self._named(node) if node.reference is None else self._resolved(node.reference)
+            column = self._named(node) if node.reference is None else self._resolved(node.reference)
+            if column.location is not None:
+                self.note_field_names(column.location[1])
+            return column
+        if op in (pb.OP_FIELD, pb.OP_EACH_FIELD):
+            self.note_field_names([node.name])
         if op == pb.OP_CONSTANT:
             literal = self._written(step, node.peek())
             if self.literals is not None and literal.known is not None:
@@ -436,6 +467,11 @@ class Builder(CodeWriter):
                 )
         return item
 
+    def note_field_names(self, steps: Sequence[str | int]) -> None:
+        """Record that the statement names these fields in a way that can be a mistake."""
+        if not self.is_stored:
+            self.field_names.update([step for step in steps if isinstance(step, str)])
+
     def _count_constant(self, item: Item, children: Sequence[Item]) -> None:
         """Count a constant that an operator has made. Conversions make these even where ``folded`` does not."""
         size = long(item)
@@ -460,7 +496,7 @@ class Builder(CodeWriter):
 
             children = for_operator(self, node, children)
         self._note_intent(node, children)
-        if (node.name if op == pb.OP_CALL else op) in traps.SLIPPERY and self.reports_slips:
+        if (node.name if op == pb.OP_CALL else op) in traps.SLIPPERY and self.checks_mistakes:
             children = traps.watched(self, node, children)
         if self.scope.has_collections:
             children = collection_misuse_notices.watched_operands(self, node, children)
@@ -495,6 +531,12 @@ class Builder(CodeWriter):
             optional = children
         elif node.op == pb.OP_CALL and node.name.lower() in ("coalesce", "ifnull"):
             optional = children[:-1]
+            fields = [self.paths[item.location] for item in children if item.location in self.paths]
+            for field in fields:
+                field.alternatives += tuple([step for other in fields for step in other.steps])
+        is_presence_test = node.op in (pb.OP_IS_MISSING, pb.OP_IS_NULL) and node.step.flags & NEGATED
+        if is_presence_test and children and children[0].location in self.paths:
+            self.paths[children[0].location].is_tested_for_presence = True
         for item in optional:
             if item.location in self.paths:
                 self.paths[item.location].is_optional = True

@@ -1,8 +1,8 @@
-"""Add a notice to a statement that treats a collection as a document, and so sees only its summary.
+"""Refuse a statement that treats a collection as a document, and so sees only its summary.
 
 The value of a list is ``{"collection": "list", "size": 2}``. So ``size < 10`` matches it, and ``email IS NULL`` does,
-too. Any statement gets the notice if it reads a field of a summary. A write also gets it if a condition on values has
-chosen a collection. A statement that asks for a type, as with ``key.type = 'LIST'``, gets none.
+too. Any statement fails if it reads a field of a summary. A write also fails if a condition on values has chosen a
+collection. A statement that asks for a type, as with ``key.type = 'LIST'``, always runs.
 
 Likewise, ``key.size`` and ``value::text LIKE '%word%'`` only look at the summary, and miss the members.
 """
@@ -14,12 +14,12 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Entry
 from kvql_server.model.validation import is_head
 from kvql_server.request.feature_detection import messages_in
 from kvql_server.sql.expressions.decoding import tree_of
+from kvql_server.sql.expressions.library.refusals import Refusal
 from kvql_server.sql.expressions.trees import CASTS, Node, Slot, walk
 
 if TYPE_CHECKING:
@@ -31,16 +31,16 @@ if TYPE_CHECKING:
 KIND: Final = "collection"
 FIELDS: Final = (("size",), ("last_id",))
 """The paths in a summary, besides ``KIND``."""
-MET_SUMMARY: Final = Notice(
-    "the statement read a collection's summary as if it were a document",
+MET_SUMMARY: Final = Refusal(
+    "the statement reads a collection's summary as if it were a document",
     "filter by type, for example with key.type = 'JSON' for documents or key.type = 'LIST' for lists",
-    errors.DOUBT,
+    errors.UNKNOWN_FUNCTION,
 )
-MISSED_MEMBERS: Final = Notice(
-    "the statement measured or searched only the summary of a collection, and not its members",
+MISSED_MEMBERS: Final = Refusal(
+    "the statement measures or searches only the summary of a collection, and not its members",
     "query the members with SELECT … FROM MEMBERS OF namespace, get full sizes from SHOW PREFIXES, "
     "or filter by type, as in key.type = 'TEXT'",
-    errors.DOUBT,
+    errors.UNKNOWN_FUNCTION,
 )
 _READING_CONTENT: Final = CASTS | {pb.OP_CALL, pb.OP_CONCAT, pb.OP_LIKE, pb.OP_MATCH, pb.OP_STARTS_WITH, pb.OP_ANY}
 _HARMLESS: Final = ("->", "->>", "coalesce", "ifnull", "nullif", "typeof", "pg_typeof", "json_typeof", "jsonb_typeof")
@@ -58,8 +58,8 @@ def watched_operands(builder: Builder, node: Node, operands: list[Item]) -> list
 
 
 def watched_content(builder: Builder, code: str, value: str) -> str:
-    """Return code that computes the same as ``code``, and gives a notice if ``value`` is a summary."""
-    if not builder.reports_slips or _asks_for_type(builder):
+    """Return code that computes the same as ``code``, and refuses the statement if ``value`` is a summary."""
+    if not builder.checks_mistakes or _asks_for_type(builder):
         return code
     builder.watches_summaries = builder.reads_contents = True
     return f"{builder.bind(_noted_content)}({code}, {value}, skipped)"
@@ -73,7 +73,7 @@ def _noted_content(result: Any, value: Any, skipped: Skipped) -> Any:
 
 def watched(builder: Builder, value: str) -> str:
     """Return code that computes the same as ``value``, and notes a summary."""
-    if not builder.shows_notices or _asks_for_type(builder):
+    if not builder.shows_notices or builder.is_stored or _asks_for_type(builder):
         return value
     builder.watches_summaries = True
     return f"{builder.bind(_noted)}({value}, skipped)"

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.language.names import sql_name
 from kvql.result import WarningNotice
 from kvql.values import Json, Type
 from kvql.values.json_text import JSON_NULL
@@ -100,12 +101,32 @@ def _converted_for(builder: Builder, operands: Sequence[Item], *, is_ordered: bo
         return [as_json(builder, item) for item in operands]
     subject, *others = _beside_times(builder, _beside_time_texts(builder, in_days(builder, operands)))
     as_key = partial(operand_coercion.as_key, is_ordered=is_ordered)
+    for key, numbers in ((subject, others), *[(item, [subject]) for item in others if item.names_key]):
+        _refuse_unpadded(builder, key, numbers, is_ordered=is_ordered)
     if subject.names_key:
         return [subject, *[item if item.kind in (None, str) else converted(builder, item, as_key) for item in others]]
     if subject.kind not in (None, str) and all(item.names_key for item in others):
         return [converted(builder, subject, as_key), *others]
     wanted = wanted_by([subject])
     return [_read(builder, subject, wanted_by(others)), *[_read(builder, item, wanted) for item in others]]
+
+
+def _refuse_unpadded(builder: Builder, key: Item, others: Sequence[Item], *, is_ordered: bool) -> None:
+    """Raise 42883 if a number is compared with the key of a table, and would miss it because of its leading zeros."""
+    column = builder.padded_keys.get(key.code)
+    if column is None or is_ordered or not builder.may_refuse:
+        return
+    for number in [item.known for item in others if item.known is not None and item.kind is int]:
+        if builder.constants.derive(_needs_padding, number).value:
+            raise errors.error(
+                errors.UNKNOWN_FUNCTION,
+                "cannot compare the key of a table with a number, because the key is a string with leading zeros",
+                hint=f"compare the primary key column {sql_name(column)} instead of key",
+            )
+
+
+def _needs_padding(number: int) -> bool:
+    return 0 <= number < 10**11
 
 
 def _asks_for_null(builder: Builder, operands: list[Item], *, is_ordered: bool) -> bool:
@@ -372,19 +393,24 @@ def mismatch(builder: Builder, subject: Item, others: Sequence[Item]) -> Error |
     """Add a notice if the types of the operands show that a comparison is never TRUE. Return the same as an error,
     for statements in which a notice is not enough."""
     for other in others:
-        if can_be_equal(subject, other):
-            continue
-        left, right = (other, subject) if subject.is_constant and not other.is_constant else (subject, other)
-        name, kinds = name_of(left), _kinds(right)
-        what = f"{name} cannot be {kinds}" if name else f"{_kinds(left)} cannot be compared with {kinds}"
-        hint = unit_hint(left, right) or "convert one side with a cast"
-        if {left.type.only, right.type.only} == {Type.BYTES, Type.TEXT}:
-            hint = "write bytes as x'00ff', or convert a string with ::bytea"
-        if left.type.only is Type.TEXT and right.is_given and right.types <= NUMBERS:
-            hint = "strings must be in single quotes"
-        note(builder, f"this comparison can never match: {what}", hint)
-        return errors.error(errors.UNKNOWN_FUNCTION, f"this comparison can never match: {what}", hint=hint)
+        if not can_be_equal(subject, other):
+            error = never_equal(subject, other)
+            note(builder, error.message, error.hint or "")
+            return error
     return None
+
+
+def never_equal(subject: Item, other: Item) -> Error:
+    """Return the error for operands whose types can never match."""
+    left, right = (other, subject) if subject.is_constant and not other.is_constant else (subject, other)
+    name, kinds = name_of(left), _kinds(right)
+    what = f"{name} cannot be {kinds}" if name else f"{_kinds(left)} cannot be compared with {kinds}"
+    hint = unit_hint(left, right) or "convert one side with a cast"
+    if {left.type.only, right.type.only} == {Type.BYTES, Type.TEXT}:
+        hint = "write bytes as x'00ff', or convert a string with ::bytea"
+    if left.type.only is Type.TEXT and right.is_given and right.types <= NUMBERS:
+        hint = "strings must be in single quotes"
+    return errors.error(errors.UNKNOWN_FUNCTION, f"this comparison can never match: {what}", hint=hint)
 
 
 def unit_hint(subject: Item, other: Item) -> str | None:

@@ -8,10 +8,11 @@ from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
+from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
-from kvql_server.sql.expressions import access_path, doubts, own_order, traps
+from kvql_server.sql.expressions import access_path, doubts, own_order, traps, untyped
 from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.code_fragments import (
     HAS_ESCAPE,
@@ -32,13 +33,14 @@ from kvql_server.sql.expressions.comparands import (
     meet,
     mismatch,
     name_of,
-    note,
+    never_equal,
     row_of,
 )
 from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.library import operators
+from kvql_server.sql.expressions.library.arrays import is_array
 from kvql_server.sql.expressions.library.like import Like
-from kvql_server.sql.expressions.library.operand_coercion import Quoted, meanings
+from kvql_server.sql.expressions.library.operand_coercion import NUMBERS, Quoted, meanings
 from kvql_server.sql.expressions.library.operand_types import TRUTH_TYPE
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.pattern_rules import for_operator
@@ -106,9 +108,20 @@ def _conjuncts(builder: Builder, items: list[Item]) -> list[str]:
     for at, item in enumerate(items[:-1]):
         if _may_skip(item) and (later := [one for one in items[at + 1 :] if _is_plain_test(one)]):
             # a condition that skips the row too doesn't exclude it
-            passes = " and ".join(f"(({one.truth}) or skipped.row is e and skipped.discard())" for one in later)
-            truths[at] = f"({item.truth}) or skipped.row is e and skipped.retract() and {passes} and skipped.confirm(e)"
+            passes = " and ".join(f"(({one.truth}) or skipped.row is e and skipped.may_pass())" for one in later)
+            recheck = f"skipped.row is e and skipped.retract() and {passes} and skipped.confirm(e)"
+            if _is_inequality(item.comparison):
+                # With <>, it is the rows that pass which may have the wrong type.
+                truths[at] = f"({item.truth}) and (({recheck}) or True)"
+            else:
+                truths[at] = f"({item.truth}) or {recheck}"
     return truths
+
+
+def _is_inequality(comparison: Comparison | None) -> bool:
+    """Return whether a comparison is ``<>`` or NOT IN."""
+    kinds = ((pb.OP_NE, False), (pb.OP_IN, True))
+    return comparison is not None and (comparison.operator, comparison.is_negated) in kinds
 
 
 def _may_skip(item: Item) -> bool:
@@ -153,6 +166,7 @@ def compare(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     path = EVERYWHERE
     if op != pb.OP_NE and a.is_key and b.known is not None and b.type.only is not Type.TIMESTAMP:
         path = builder.constants.derive(partial(access_path.compared, operator), b.known)
+    refuse_mismatch(builder, a, [b])
     # the notice about skipped rows reports a wrong ordering, unless that is computed before any row is read
     is_reported = op in _ORDERINGS and not a.is_constant and builder.shows_notices
     wrong = None if is_reported else mismatch(builder, a, [b])
@@ -168,25 +182,29 @@ def compare(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
 
     (a, b), checked = doubts.computed(builder, op, (a, b), is_negated=op == pb.OP_NE)
 
-    def call(left: str) -> str:
+    def call(left: str, *, is_condition: bool = False) -> str:
         first, variable = _kept(builder, check, left)
         both = arguments(builder, (a, b), first)
         if op in _ORDERINGS:
-            return checked(check.format(f"{_ORDERINGS[op][1]}({both}, skipped, {row_of(builder, a)})", variable))
+            function = untyped.ordering(builder, _ORDERINGS[op][1], (a, b), is_condition=is_condition)
+            return checked(check.format(f"{function}({both}, skipped, {row_of(builder, a)})", variable))
         equal = checked(check.format(f"equal({both})", variable))
         return equal if op == pb.OP_EQ else f"negation({equal})"
 
     depth, same = deepest((a, b), 5), str if b.kind is Quoted else b.kind
     may_be_date = checked is not str or (op not in _ORDERINGS and doubts.reads_times(builder, a, [b]))
     if (same is not int and same is not str) or may_be_date:
-        return Item(call(a.code), depth, TRUTH_TYPE, path, mismatch=wrong, comparison=comparison)
+        test = f"({call(a.code, is_condition=True)} is True)" if op in _ORDERINGS else ""
+        return Item(call(a.code), depth, TRUTH_TYPE, path, test=test, mismatch=wrong, comparison=comparison)
     # compare values of the same type directly in Python, because this is faster than a function call
     python = "!=" if op == pb.OP_NE else "==" if op == pb.OP_EQ else operator
     is_timed = op in _ORDERINGS and check != "{0}"
     left = builder.name("t")
     direct = check.format(f"{left} {python} {b.code}", left) if is_timed else f"{left} {python} {b.code}"
-    both = f"{direct} if type({left} := {a.code}) is {same.__name__} else {call(left)}"
-    return Item(f"({both})", depth, TRUTH_TYPE, path, test=f"({both} is True)", mismatch=wrong, comparison=comparison)
+    if_same = f"{direct} if type({left} := {a.code}) is {same.__name__}"
+    test = f"({if_same} else {call(left, is_condition=True)} is True)"
+    code = f"({if_same} else {call(left)})"
+    return Item(code, depth, TRUTH_TYPE, path, test=test, mismatch=wrong, comparison=comparison)
 
 
 def _kept(builder: Builder, check: str, code: str) -> tuple[str, str]:
@@ -214,6 +232,32 @@ def equality(
     return checked(check.format(f"{function}({arguments(builder, operands, first)})", variable))
 
 
+def refuse_mismatch(builder: Builder, subject: Item, others: Sequence[Item]) -> None:
+    """Raise 42883 if the type of a column or expression shows that it can never match one of the others."""
+    for other in others if builder.may_refuse and builder.reports_slips else ():
+        if can_be_equal(subject, other) or (subject.is_constant and other.is_constant):
+            continue
+        if _adds_string(subject) or _adds_string(other):
+            continue
+        error = never_equal(subject, other)
+        text, number = (subject, other) if subject.type.only is Type.TEXT else (other, subject)
+        if text.type.only is Type.TEXT and not text.is_constant and number.types <= NUMBERS:
+            as_number = f"to compare numbers, use TRY_CAST({untyped.text_of(text)} AS numeric)"
+            as_string = (
+                "put the number in single quotes" if number.is_constant else f"use {untyped.text_of(number)}::text"
+            )
+            error.hint = f"{as_number}; to compare strings, {as_string}"
+        raise error
+
+
+def _adds_string(item: Item) -> bool:
+    """Return whether an operand such as ``n + 'x'`` only has its type because the string may be an interval."""
+    node = item.node
+    if node is None or node.op not in (pb.OP_ADD, pb.OP_SUBTRACT):
+        return False
+    return any(one.op == pb.OP_CONSTANT and one.value_type is str for one in node.children)
+
+
 def refuse(builder: Builder, wrong: Error | None) -> None:
     """Raise the error for a comparison that is never TRUE, if its opposite chooses pairs to change or to watch."""
     if wrong is not None and (builder.writes or not builder.shows_notices) and builder.clause == "WHERE":
@@ -222,6 +266,7 @@ def refuse(builder: Builder, wrong: Error | None) -> None:
 
 def distinct(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     a, b = meet(builder, operands)
+    refuse_mismatch(builder, a, [b])
     wrong = mismatch(builder, a, [b])
     comparison = _comparison(step.op, (a, b), is_negated=bool(step.flags & NEGATED))
     code = equality(builder, "same", (a, b), negated=not step.flags & NEGATED)
@@ -238,14 +283,22 @@ def between(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     path = EVERYWHERE
     if value.is_key and low.known is not None and high.known is not None and not depends_on_row(operands):
         path = builder.constants.derive(access_path.between, low.known, high.known)
+    refuse_mismatch(builder, value, (low, high))
     is_reported = not value.is_constant and builder.shows_notices
     wrong = None if is_reported else mismatch(builder, value, (low, high))
     check = doubts.ordering(builder, pb.OP_BETWEEN, operands, is_negated=bool(step.flags & NEGATED))
     operands, checked = doubts.computed(builder, pb.OP_BETWEEN, operands, is_negated=bool(step.flags & NEGATED))
     first, variable = _kept(builder, check, operands[0].code)
-    code = check.format(f"between({arguments(builder, operands, first)}, skipped, {row_of(builder, value)})", variable)
+    given = f"{arguments(builder, operands, first)}, skipped, {row_of(builder, value)}"
+
+    def call(*, is_condition: bool) -> str:
+        function = untyped.ordering(builder, "between", operands, is_condition=is_condition)
+        return checked(check.format(f"{function}({given})", variable))
+
+    code = call(is_condition=False)
+    test = f"({call(is_condition=True)} is True)"
     return _negated(
-        step, Item(checked(code), deepest(operands, 4), TRUTH_TYPE, path, mismatch=wrong, comparison=comparison)
+        step, Item(code, deepest(operands, 4), TRUTH_TYPE, path, test=test, mismatch=wrong, comparison=comparison)
     )
 
 
@@ -253,22 +306,21 @@ def _group_keys(*values: Any) -> frozenset[Hashable]:
     return frozenset([group_key(value) for value in meanings(values) if value is not None])
 
 
-def in_(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
+def in_(builder: Builder, step: pb.Step, operands: list[Item], *, is_from_array: bool = False) -> Item:
+    """Translate IN. With ``is_from_array``, the items are those of the constant array after ANY or ALL."""
     if len(operands) < 2:
         raise malformed("IN requires at least one item")
     operand, *items = operands = meet(builder, operands)
     comparison = _comparison(pb.OP_IN, operands)
+    is_single_json = len(items) == 1 and items[0].is_given and items[0].kind is Json
+    if is_single_json and not is_from_array and operand.type.only is not Type.JSON:
+        _refuse_single_array(builder, items[0])
+    refuse_mismatch(builder, operand, items)
     wrong = mismatch(builder, operand, items)
     if step.flags & NEGATED:
         refuse(builder, wrong)
     elif any(can_be_equal(operand, item) for item in items):
         wrong = None
-    if len(items) == 1 and items[0].is_given and items[0].kind is Json and operand.type.only is not Type.JSON:
-        note(
-            builder,
-            "the IN list contains a single JSON value, which is compared as a whole",
-            "to search a list, use json_contains(list, item)",
-        )
     depth, is_negated = deepest(operands, 5), bool(step.flags & NEGATED)
     constants = [i.known for i in items if i.known is not None]
     if len(constants) < len(items) or operand.kind is Quoted:
@@ -284,6 +336,17 @@ def in_(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         path = builder.constants.derive(access_path.texts, *constants)
     code = check.format(f"among_keys({searched}, {keys}, {any(i.kind is type(None) for i in items)})", variable)
     return _negated(step, Item(checked(code), depth, TRUTH_TYPE, path, mismatch=wrong, comparison=comparison))
+
+
+def _refuse_single_array(builder: Builder, item: Item) -> None:
+    """Raise 42883 for ``x IN (?)`` with a list as the parameter, which would compare x with the whole list."""
+    assert item.known is not None
+    if builder.may_refuse and builder.reports_slips and builder.constants.derive(is_array, item.known).value:
+        raise errors.error(
+            errors.UNKNOWN_FUNCTION,
+            "the IN list contains a single array, which would be compared as a whole",
+            hint="to search the array, replace IN with = ANY, and NOT IN with <> ALL; to compare it as a whole, use =",
+        )
 
 
 def starts_with(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:

@@ -85,7 +85,7 @@ def _site_of(
         builder.defers = True
     name = name_of(subject) or UNNAMED
     is_text = not may_be_time(subject)
-    path = path_to(subject) if builder.reports_slips else None
+    path = path_to(subject) if builder.checks_mistakes else None
     return Site(
         name, builder.step, is_negated != builder.is_negated, refuses, defers, is_quiet, is_text, path, comparison
     )
@@ -104,7 +104,8 @@ def equality(builder: Builder, operands: Sequence[Item], *, is_negated: bool = F
     is_quiet = not all(can_be_equal(subject, other) for other in others)
     comparison = untyped.comparison(builder, [subject, *[item for item in others if item.is_given]], constants)
     site = builder.bind(_site_of(builder, subject, is_negated=is_negated, is_quiet=is_quiet, comparison=comparison))
-    return f"{twins}.unequal{'_times' * is_timed}({{0}}, {{1}}, {site}, skipped)"
+    row = "None" if comparison is None or builder.scope.namespace is None else "e"
+    return f"{twins}.unequal{'_times' * is_timed}({{0}}, {{1}}, {site}, skipped, {row})"
 
 
 def ordering(builder: Builder, op: int, operands: Sequence[Item], *, is_negated: bool = False) -> str:

@@ -6,6 +6,7 @@ While an expression is computed, an absent field has the value MISSING. In the r
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 from decimal import Decimal
@@ -31,6 +32,8 @@ _ITEMS_LOOKED_AT: Final = 100
 _OBJECTS_LOOKED_AT: Final = 30
 _DOTS_MAX: Final = 10
 _SHORT: Final = 100
+_STEP: Final = r"\[(\*?|-?[0-9]{1,9})\]|([^.\[\]]+)"
+_INDEX: Final = r"-?[0-9]{1,9}"
 _DECODED_WHOLE: Final = 100
 """The number of JSON values that a statement decodes as a whole, before it decodes only the fields that it needs."""
 
@@ -165,12 +168,15 @@ class FieldPath:
     this field. If no row has it, a notice suggests a similar name."""
 
     __slots__ = (
+        "alternatives",
         "asked",
         "decode",
         "deeper",
         "found",
         "in_items",
+        "is_excluded",
         "is_optional",
+        "is_tested_for_presence",
         "looks",
         "may_be_text",
         "name",
@@ -191,6 +197,12 @@ class FieldPath:
         self.found = False
         self.is_optional = False
         """Whether the statement expects that the field may be missing, as with IS NULL or coalesce."""
+        self.is_tested_for_presence = False
+        """Whether the statement tests the field with IS NOT NULL or IS NOT MISSING."""
+        self.is_excluded = False
+        """Whether the field is named after EXCLUDE."""
+        self.alternatives: tuple[str | int, ...] = ()
+        """The names beside it in ``coalesce``. The user knows of both spellings in ``coalesce(color, colour)``."""
         self.may_be_text = False
         """Whether the user may have meant a text, not a field, and forgotten the quotes. A notice then suggests
         quotes."""
@@ -323,6 +335,13 @@ def _shown_step(step: str | int) -> str:
 
 def resembles_path(name: Any) -> bool:
     return isinstance(name, str) and ("." in name or "[" in name)
+
+
+def steps_in(text: str) -> tuple[str | int, ...]:
+    """Read a path as jq, JSONPath or MongoDB spell it."""
+    words = [name or index or "*" for index, name in re.findall(_STEP, text.removeprefix("$"))]
+    steps = [int(word) if re.fullmatch(_INDEX, word) else word for word in words]
+    return tuple([EACH if step == "*" else step for step in steps])
 
 
 def reach(at: Any, step: str | int) -> Any:

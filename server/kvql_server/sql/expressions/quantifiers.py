@@ -177,18 +177,20 @@ def _written_out(
     """Compare with a constant array as with a list of constants, so that ``key = ANY (?)`` reads only these keys."""
     items = [comparands.given(builder, Known("", one)) for one in listed]
     if is_membership:
-        return conditions.in_(builder, pb.Step(op=pb.OP_IN, flags=int(every)), [value, *items])
+        return conditions.in_(builder, pb.Step(op=pb.OP_IN, flags=int(every)), [value, *items], is_from_array=True)
     each = [conditions.HANDLERS[comparison.op](builder, comparison, [value, item]) for item in items]
     return conditions.logic(builder, pb.Step(op=pb.OP_AND if every else pb.OP_OR), each)
 
 
 def _membership(builder: Builder, values: list[Item], among: Item, every: bool) -> Item:
     met = [comparands.meet(builder, both)[0] for both in zip(values, among.rows, strict=True)]
+    for item, other in zip(met, among.rows, strict=True):
+        conditions.refuse_mismatch(builder, item, [other])
     wrong = [comparands.mismatch(builder, value, [column]) for value, column in zip(met, among.rows, strict=True)]
     never = next(filter(None, wrong), None)
     checks = []
     for column, (item, other) in enumerate(zip(met, among.rows, strict=True)):
-        # Keys have a notice of their own.
+        # Keys have a check of their own.
         if len(met) <= WIDE and not item.names_key and (mixed := untyped.comparison(builder, (item, other))):
             variable = builder.name("t")
             met[column] = replace(item, code=f"({variable} := {item.code})", depth=item.depth + 3 * len(met))
@@ -202,7 +204,10 @@ def _membership(builder: Builder, values: list[Item], among: Item, every: bool) 
         code = f"{check}({found}, skipped, {value}, {among.code})"
     else:
         given = f"{met[0].code}, skipped, {comparands.row_of(builder, met[0])}"
-        method = f"has_key({given}, {builder.bind(builder.notes)})" if met[0].names_key else f"has({given})"
+        is_negated = None if builder.is_stored else every or builder.is_negated
+        method = (
+            f"has_key({given}, {builder.bind(builder.notes)}, {is_negated})" if met[0].names_key else f"has({given})"
+        )
         code = f"{among.code}.{method}"
     for mixed, variable, column in checks:
         code = untyped.checked_membership(builder, mixed, code, variable, among.code, column)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
 from datetime import datetime
-from typing import Any
+from typing import Any, Final
 
 from kvql import errors
 from kvql.result import Notice, WarningNotice
@@ -16,7 +16,8 @@ from kvql_server.sql.expressions.library.date_string_comparisons import Dates
 from kvql_server.sql.expressions.library.operand_coercion import meanings, time_in
 from kvql_server.sql.expressions.library.operators import Skipped, equal
 from kvql_server.sql.expressions.library.ordering import group_key, order_key
-from kvql_server.sql.expressions.library.surprises import kinds_in
+from kvql_server.sql.expressions.library.refusals import Refusal
+from kvql_server.sql.expressions.library.surprises import NUMBER, as_number, kinds_in, numbers_in
 
 
 class Failure(NamedTuple):
@@ -46,6 +47,13 @@ def array_items(value: Any, skipped: Skipped, row: object) -> list[Any] | None:
     return items
 
 
+_NUMBERS_AS_KEYS: Final = Refusal(
+    "keys are TEXT, but the subquery after IN returns numbers",
+    "cast the subquery's result to text, as in key IN (SELECT id::text …)",
+    errors.UNKNOWN_FUNCTION,
+)
+
+
 class Members:
     """The different rows of a subquery after IN, ANY or ALL."""
 
@@ -57,6 +65,7 @@ class Members:
         "_keys",
         "_kinds",
         "_notice",
+        "_numbers",
         "_times",
         "only_type",
         "values",
@@ -68,6 +77,7 @@ class Members:
         self.only_type: type | None = None
         """For a single column whose values can all be compared with each other: the type of one of them."""
         self._kinds: dict[tuple[int, int], bool] = {}
+        self._numbers: dict[tuple[int, int], set[Any]] = {}
         self._keys: set[Hashable] = set()
         self._ends: dict[int, list[Any]] = {}
         """The smallest and the largest value of each class of types."""
@@ -149,6 +159,13 @@ class Members:
             self._kinds[column, kind] = bool(kinds_in(values, kind))
         return self._kinds[column, kind]
 
+    def numbers(self, column: int, kind: int) -> set[Any]:
+        """Return a column's values of one kind, as numbers. Call it only after the last row was added."""
+        if (column, kind) not in self._numbers:
+            values = self.values if self._ends else [row[column] for row in self.values]
+            self._numbers[column, kind] = numbers_in(values, kind)
+        return self._numbers[column, kind]
+
     @property
     def extremes(self) -> list[Any]:
         return [value for ends in self._ends.values() for value in ends[1::2]]
@@ -177,11 +194,18 @@ class Members:
             self._times = {time for one in self.values if type(one) is str and (time := time_in(one)) is not None}
         return value in self._times
 
-    def has_key(self, key: str | None, skipped: Skipped, row: object, notices: list[Notice]) -> bool | None:
-        """Compute ``key IN (…)``. If a member is a number, a missing key gives NULL and a notice: the number 7 may mean
-        the key '7', and NOT IN must not choose this pair."""
+    def has_key(
+        self, key: str | None, skipped: Skipped, row: object, notices: list[Notice], is_negated: bool | None
+    ) -> bool | None:
+        """Compute ``key IN (…)``. If a member isn't a string, a missing key gives NULL, so NOT IN never chooses it.
+
+        The statement is refused if numbers would give another result as keys. ``is_negated`` is None inside a view."""
         found = self.has(key, skipped, row)
         if found is False:
+            has_numbers = is_negated is not None and self.has_kind(0, NUMBER)
+            if has_numbers and (is_negated or as_number(key) in self.numbers(0, NUMBER)):
+                notices += [_NUMBERS_AS_KEYS] * (_NUMBERS_AS_KEYS not in notices)
+                return None
             for ends in self._ends.values():
                 if type(ends[1]) not in (str, datetime):
                     if self._notice is None:

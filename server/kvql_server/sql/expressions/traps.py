@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
+from kvql import errors
 from kvql.result import Notice, WarningNotice
 from kvql.support.patterns import lazy_pattern
 from kvql.v1 import kvql_pb2 as pb
@@ -18,6 +19,7 @@ from kvql_server.sql.expressions.fields import resembles_path
 from kvql_server.sql.expressions.library.arrays import is_array
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, Origin
 from kvql_server.sql.expressions.library.pattern_rules import POSTGRES
+from kvql_server.sql.expressions.library.refusals import Refusal
 from kvql_server.sql.expressions.trees import EACH_STEPS, Node
 
 if TYPE_CHECKING:
@@ -82,9 +84,15 @@ def _wrapped(item: Item, code: str) -> Item:
 
 
 def with_notice(builder: Builder, item: Item, is_suspect: Callable[[Any], bool], notice: Notice) -> Item:
-    """Return an operand that gives a notice if any of its values is suspect. A constant is only tested once."""
+    """Return an operand that gives a notice if any of its values is suspect. A constant is only tested once.
+
+    A ``Refusal`` makes the statement fail, except inside a view, and under PostgreSQL's rules."""
+    if isinstance(notice, Refusal) and not builder.checks_mistakes:
+        notice = Notice(notice.message, notice.hint, errors.DOUBT)
     if item.known is not None:
         if builder.constants.derive(is_suspect, item.known).value and notice not in builder.notes:
+            if isinstance(notice, Refusal) and builder.may_refuse:
+                raise notice.error()
             builder.notes.append(notice)
         return item
 
@@ -207,7 +215,8 @@ def watched(builder: Builder, node: Node, operands: list[Item]) -> list[Item]:
         from kvql_server.sql.expressions.likely_mistakes import positions
 
         return (positions.watch_slice if is_slice else positions.watch_position)(builder, node, operands)
-    if text is not None and kind in _WITH_NAME | _WITH_PATH and builder.constants.derive(_has_path, text).value:
+    is_written_name = text is not None and second.is_given and kind in _WITH_NAME | _WITH_PATH
+    if text is not None and is_written_name and builder.constants.derive(_has_path, text).value:
         from kvql_server.sql.expressions.likely_mistakes import literal
 
         return literal.watch_name(builder, operands)

@@ -16,7 +16,7 @@ from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.library import operators
 from kvql_server.sql.expressions.library.operand_coercion import NUMBERS
 from kvql_server.sql.expressions.library.operand_types import OperandType
-from kvql_server.sql.expressions.library.surprises import Comparison
+from kvql_server.sql.expressions.library.surprises import BOTH, Comparison, kinds_in
 from kvql_server.sql.expressions.library.type_mismatch_detection import Twins
 from kvql_server.sql.expressions.trees import SUBQUERY, Node
 
@@ -109,15 +109,50 @@ def may_mix(types: Sequence[OperandType]) -> bool:
 
 def comparison(builder: Builder, operands: Sequence[Item], constants: Known[Twins] | None = None) -> Comparison | None:
     """Return the check for operands that are tested for equality, or None if they don't need one."""
-    if not (builder.reports_slips and may_mix([item.type for item in operands])):
+    if not (builder.checks_mistakes and may_mix([item.type for item in operands])):
         return None
-    columns = [item for item in operands if not item.is_constant]
-    check = Comparison(tuple(sorted(map(_name, columns), key=attrgetter("key"))))
-    for item in columns:
+    check = _comparison_of(operands)
+    for item in [item for item in operands if not item.is_constant]:
         if path := path_to(item):
             is_whole_value = item.column == "value"
             builder.compared_fields.append(ComparedField(check, () if is_whole_value else path, item.code, constants))
     return check
+
+
+def _comparison_of(operands: Sequence[Item]) -> Comparison:
+    names = [_name(item) for item in operands if not item.is_constant]
+    return Comparison(tuple(sorted(names, key=attrgetter("key"))))
+
+
+def ordering(builder: Builder, function: str, operands: Sequence[Item], *, is_condition: bool) -> str:
+    """Return the name of a function in ``library.operators``, such as ``less``, or that of a version with a check."""
+    # A constant with a cast says which type is meant.
+    checked = [item for item in operands if item.is_given or not item.is_constant or item.type.declared is None]
+    is_constant = all(item.is_constant for item in operands)
+    if is_constant or not (builder.checks_mistakes and may_mix([item.type for item in checked])):
+        return function
+    return builder.bind(_comparison_of(operands).ordering(getattr(operators, function), is_condition=is_condition))
+
+
+def first_mismatch(builder: Builder) -> Comparison | None:
+    """Return the first comparison whose result would change if numeric strings were converted."""
+    found = [one for one in builder.skipped.types if isinstance(one, Comparison) and not _expects_both(builder, one)]
+    return min(found, key=attrgetter("key"), default=None)
+
+
+def _expects_both(builder: Builder, check: Comparison) -> bool:
+    """Return whether a statement compares a field with both forms of its constants, as in ``n = 7 OR n = '7'``."""
+    fields = [one for one in builder.compared_fields if one.constants is not None]
+    codes = {one.code for one in fields if one.comparison == check}
+    constants = [
+        value for one in fields if one.code in codes and one.constants for value in one.constants.peek().constants
+    ]
+    return kinds_in(constants) == BOTH and not Twins(*constants).kinds()
+
+
+def text_of(item: Item) -> str:
+    """Print an operand for a hint, in a form that can take a cast."""
+    return _name(item).text({})
 
 
 def beside_folded(builder: Builder, subject: Item, others: Sequence[Item]) -> str:

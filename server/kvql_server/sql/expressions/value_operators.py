@@ -26,6 +26,7 @@ from kvql_server.sql.expressions.code_fragments import (
     deepest,
     malformed,
 )
+from kvql_server.sql.expressions.fields import resembles_path
 from kvql_server.sql.expressions.library import arrays, casts, operators
 from kvql_server.sql.expressions.library.json_concatenation_guard import glue
 from kvql_server.sql.expressions.library.operand_coercion import NUMBERS, time_in
@@ -265,6 +266,8 @@ def index(builder: Builder, base: Item, step: Item) -> Item:
     """Translate ``base[step]`` or ``base.name`` to Python code. Both read a field or an array item of a JSON value."""
     if step.kind in (str, int) and not base.is_constant:
         value, steps = base.location if base.location is not None else (base.code, ())
+        if step.is_given and resembles_path(step.value):
+            builder.note_field_names([step.value])
         return builder.path_item(value, (*steps, step.value))
     raw = f"index({base.raw or base.code}, {step.raw or step.code})"
     return Item(f"present({raw})", max(base.depth, step.depth) + 2, raw=raw, type=FIELD_TYPE)

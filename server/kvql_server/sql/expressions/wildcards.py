@@ -11,8 +11,6 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from kvql import errors
-from kvql.language.names import short
-from kvql.result import WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import INTEGER_MAX, INTEGER_MIN, Json, Type
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
@@ -33,7 +31,6 @@ from kvql_server.sql.expressions.fields import (
 )
 from kvql_server.sql.expressions.library import arrays, json_concatenation_guard
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, exactly
-from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.trees import Node
 
@@ -47,10 +44,10 @@ Changes: TypeAlias = list[tuple[int, Any, Any]]
 _ARRAY: Final = exactly(Type.JSON)
 
 
-def values_at(document: Any, steps: Steps, skipped: Skipped) -> list[Any]:
+def values_at(document: Any, steps: Steps) -> list[Any]:
     """Return the values that exist at a path in decoded JSON, in their order."""
     found = [document]
-    for depth, step in enumerate(steps):
+    for step in steps:
         inner = []
         for one in found:
             if step not in WILD_STEPS:
@@ -59,19 +56,8 @@ def values_at(document: Any, steps: Steps, skipped: Skipped) -> list[Any]:
                     inner.append(member)
             elif (items := spread(one, step)) is not None:
                 inner += items
-            elif one is not None:
-                note_skipped(skipped, steps[:depth], step)
         found = inner
     return found
-
-
-def note_skipped(skipped: Skipped, steps: Steps, wild: str | int) -> None:
-    """Note that the value at ``steps`` is not of the kind that the next step, ``wild``, goes through."""
-    if (wild, steps) not in skipped.doubts:
-        kind = "an array" if wild == EACH else "an object"
-        message = f"{short(shown(steps)) or 'a value'} was skipped in rows where it is not {kind}"
-        hint = "[*] and FOR work on arrays; for objects, use .*, as in packages.*.url and FOR p IN packages.*"
-        skipped.doubts[wild, steps] = WarningNotice(message, hint)
 
 
 def added_size(size: int, value: Any) -> int:
@@ -98,7 +84,7 @@ class WildPath(FieldPath):
         super().__init__(steps, decode, looks=looks)
         self._first = wild_depths(steps)[0]
 
-    def decoded(self, value: Any, skipped: Skipped) -> list[Any] | None:
+    def decoded(self, value: Any) -> list[Any] | None:
         """Return the values at the path, or None if its first array is absent. The caller must not change them."""
         steps = self.steps
         first = self._first
@@ -109,8 +95,6 @@ class WildPath(FieldPath):
         if array is None:
             if first:
                 self._miss(value)
-            if holder is not MISSING and holder is not None:
-                note_skipped(skipped, steps[:first], steps[first])
             return None
         if first == len(steps) - 1:
             self.found = True
@@ -118,7 +102,7 @@ class WildPath(FieldPath):
         if first == len(steps) - 2 and type(name := steps[-1]) is str:  # the usual path, in a third of the time
             found = [item[name] for item in array if type(item) is dict and name in item]
         else:
-            found = values_at(document, steps, skipped)
+            found = values_at(document, steps)
         if found:
             self.found = True
         elif array:  # an empty array does not show whether the names after it are right
@@ -131,12 +115,12 @@ class WildPath(FieldPath):
             self.found = self.is_name_in(value)
             self.look_around(value)
 
-    def array(self, value: Any, skipped: Skipped) -> Any:
-        found = self.decoded(value, skipped)
+    def array(self, value: Any) -> Any:
+        found = self.decoded(value)
         return MISSING if found is None else Json.dump(found)
 
-    def values(self, value: Any, skipped: Skipped) -> list[Any] | None:
-        found = self.decoded(value, skipped)
+    def values(self, value: Any) -> list[Any] | None:
+        found = self.decoded(value)
         return found and [one if type(one) is str else kvql(one) for one in found]
 
     def in_item(self, item: Any, names: Steps, value: Any) -> Any:
@@ -158,7 +142,7 @@ class WildPath(FieldPath):
         for depth, step in enumerate(self.steps):
             for one in found:
                 self.note_names(one, depth)
-            found = values_at(found, (EACH, step), Skipped())
+            found = values_at(found, (EACH, step))
 
 
 class _Place(NamedTuple):
@@ -206,7 +190,7 @@ class Wildcards:
                 code = f"{builder.bind(_of_each)}({first.code}, {operands[1].code})"
                 return Item(code, deepest(operands), _ARRAY)
             steps += (operands[1].value,)
-        raw = f"{builder.path(value, steps, WildPath).name}.array({value}, skipped)"
+        raw = f"{builder.path(value, steps, WildPath).name}.array({value})"
         self._arrays[f"present({raw})"] = _Place(value, steps)
         return Item(f"present({raw})", value.count("(") + 2, _ARRAY, raw=raw, column=shown(steps))
 
@@ -214,7 +198,7 @@ class Wildcards:
         """Return the code for the items of a path with ``[*]`` as a list, or an empty text for any other operand."""
         if (place := self._arrays.get(array.code)) is None:
             return ""
-        return f"{builder.path(place.value, place.steps, WildPath).name}.values({place.value}, skipped)"
+        return f"{builder.path(place.value, place.steps, WildPath).name}.values({place.value})"
 
     def _place_of_items(self, array: Item) -> _Place:
         value, steps = array.location or (array.code, ())
@@ -243,7 +227,7 @@ class Wildcards:
         current = builder.bind(self.current)
         lines = [
             f" changes, size, {current}[1] = [], 0, {value}",
-            f" for at, item in enumerate({path.name}.decoded({current}[1], skipped) or ()):",
+            f" for at, item in enumerate({path.name}.decoded({current}[1]) or ()):",
             f"  {current}[0] = item",
             f"  if at & 15 == 15: {builder.bind(builder.call.work.check)}()",
             f"  if {test}:",

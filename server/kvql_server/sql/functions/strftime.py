@@ -8,12 +8,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.result import Notice
 from kvql.values import Json, Type, display, parse_timestamp, zones
 from kvql.values.texts import shorten
 from kvql.values.times import is_infinite
 from kvql_server.request.running_request import check_deadline
-from kvql_server.sql.expressions import calls, file_times, traps
+from kvql_server.sql.expressions import calls, file_times
 from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.operand_types import exactly
@@ -33,11 +32,6 @@ _LONG_COST: Final = 10**6
 """The cost of constant formats above ``_SHORT_LENGTH`` in all. It makes a server compute each row in a thread."""
 _VARIABLE_COST: Final = 300
 """The cost of each character in formats that come from the row, relative to an ordinary operator."""
-_SQLITE_SECONDS: Final = Notice(
-    "%f prints only the microseconds, whereas in SQLite it includes the seconds",
-    "for SQLite's result, use %S.%g instead of %f",
-    errors.DOUBT,
-)
 
 
 def strftime(time: datetime, format: str) -> str:
@@ -52,14 +46,8 @@ def _strftime_of_strings(first: str, second: str) -> str:
     return strftime(parse_timestamp(time), format)
 
 
-def _has_sqlite_seconds(format: Any) -> bool:
-    return isinstance(format, str) and "%f" in format and not any(one in format for one in ("%S", "%T", "%X"))
-
-
 def _translate_strftime(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
     first, second = [file_times.as_iso(builder, one) for one in operands]
-    if first.is_constant:
-        first = traps.with_notice(builder, first, _has_sqlite_seconds, _SQLITE_SECONDS)
     return calls.plain(builder, function, [first, second])
 
 

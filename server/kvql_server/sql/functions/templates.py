@@ -9,12 +9,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.result import Notice
 from kvql.values import Type, zones
 from kvql.values.sql_types import SQL_TYPES
 from kvql_server.sql.expressions import calls, traps
 from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
+from kvql_server.sql.expressions.library.refusals import Refusal
 from kvql_server.sql.expressions.library.signatures import FLOAT, NUMBER, TEXT, TIME, Signature
 from kvql_server.sql.expressions.postgres import conversions
 from kvql_server.sql.expressions.postgres.calls import Plain
@@ -47,11 +47,12 @@ def _specifier_hint(name: str) -> str:
 
 
 def _check_template(builder: Builder, name: str, operands: list[Item]) -> list[Item]:
-    """Add a notice for a template such as ``%Y-%m-%d``, which PostgreSQL accepts with a very different meaning."""
+    """Refuse a template such as ``%Y-%m-%d``, which PostgreSQL accepts with a very different meaning."""
     if len(operands) == 1 or sql_of(operands[0]).category == "N":
         return operands
-    message = f"{name} doesn't understand specifiers such as %Y, so its result is probably wrong"
-    notice = Notice(message, _specifier_hint(name), errors.DOUBT)
+    message = f"{name} doesn't understand specifiers such as %Y"
+    hint = f"{_specifier_hint(name)}; for a literal percent sign, put it in double quotes"
+    notice = Refusal(message, hint, errors.INVALID)
     return [operands[0], traps.with_notice(builder, operands[1], _has_specifier, notice)]
 
 

@@ -9,7 +9,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.result import Notice
 from kvql.values import Json, Type, display
 from kvql.values.texts import in_double_quotes, shorten
 from kvql_server.sql.expressions import calls, traps
@@ -19,6 +18,7 @@ from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.lengths import check_length, limit_for, text_length
 from kvql_server.sql.expressions.library.like import lower
 from kvql_server.sql.expressions.library.operators import joined
+from kvql_server.sql.expressions.library.refusals import Refusal
 from kvql_server.sql.expressions.library.signatures import (
     BOOLEAN,
     BYTES,
@@ -184,24 +184,6 @@ def substr(text: Any, start: int, count: int | None = None) -> Any:
     return text[max(start - 1, 0) : max(start - 1 + count, 0)]
 
 
-_NEGATIVE_START: Final = Notice(
-    "a negative start position doesn't count from the end of the string",
-    "for the last n characters, use right(text, n)",
-)
-
-
-def _is_negative(start: Any) -> bool:
-    return type(start) is int and start < 0
-
-
-def _translate_substr(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
-    """Point out a negative constant as the start, which counts from the end in SQLite and DuckDB."""
-    text, start, *rest = operands
-    if start.is_constant and builder.reports_slips:
-        start = traps.with_notice(builder, start, _is_negative, _NEGATIVE_START)
-    return calls.plain(builder, function, [text, start, *rest])
-
-
 define(
     "substr",
     [
@@ -213,7 +195,6 @@ define(
         "Returns up to `count` characters, beginning at position `start`.",
         ["substr('apples', 2, 3)"],
     ),
-    translate=_translate_substr,
 )
 define(
     "substring",
@@ -230,7 +211,6 @@ define(
         'escape character `#`, and returns the part between the two `#"` marks: `12`.',
         ["substring('apples' FROM 2 FOR 3)", "substring('order 66' FROM '[0-9]+')"],
     ),
-    translate=_translate_substr,
 )
 define(
     "left",
@@ -637,10 +617,10 @@ def format_(template: str, *values: Any, forms: dict[str, Callable[[Any], str]] 
     return _SPECIFIER.sub(filled, template)
 
 
-_BRACES: Final = Notice(
-    "format doesn't fill in placeholders such as {}, so it ignored its other arguments",
+_BRACES: Final = Refusal(
+    "format doesn't fill in placeholders such as {}, so it would ignore its other arguments",
     "use %s instead of {}; to format a number, use to_char(x, 'FM999,999,999,990.00')",
-    errors.DOUBT,
+    errors.INVALID,
 )
 
 

@@ -144,6 +144,17 @@ class Context:
         return self.builder.rules.dialect
 
     @contextmanager
+    def in_view(self) -> Iterator[None]:
+        """Plan the query of a view, which is never refused as a mistake."""
+        builder = self.builder
+        before = builder.is_in_view, builder.step
+        builder.is_in_view = True
+        try:
+            yield
+        finally:
+            builder.is_in_view, builder.step = before
+
+    @contextmanager
     def under(self, rules: Rules) -> Iterator[None]:
         """Translate expressions under other rules, such as those of a view."""
         before, self.builder.rules = self.builder.rules, rules

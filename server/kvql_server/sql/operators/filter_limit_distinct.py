@@ -278,9 +278,9 @@ class Combine(Operator):
         """Look for numeric strings next to numbers. ``names`` has each column's name on both sides."""
         for at, own in enumerate(names):
             slots = [side[at] for _, side in self.sides]
-            # Unlike ``=``, a set operation has no other warning for a text column next to an integer column.
+            # Unlike ``=``, a set operation has no other check for a text column next to an integer column.
             stored = self.added[at].type.stored
-            if self.context.builder.reports_slips and Type.TEXT in stored and stored & NUMBERS:
+            if self.context.builder.checks_mistakes and Type.TEXT in stored and stored & NUMBERS:
                 from kvql_server.sql.operators.mixed_keys import MixedKeys
 
                 comparison = Comparison((_name_in_hint(own[0], slots[0]), _name_in_hint(own[1], slots[-1])))
@@ -300,8 +300,8 @@ class Append(Combine):
         self.size = sum([source.size for source in self.inputs])
 
     async def run(self) -> Batches:
-        for at, (source, slots) in enumerate(self.sides):
-            async for batch in watched(source.batches(), [*self.mixed.values()], at):
+        for source, slots in self.sides:
+            async for batch in source.batches():
                 yield batch.renamed(slots, self.added)
 
 

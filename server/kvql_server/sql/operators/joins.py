@@ -7,7 +7,6 @@ pair, or as the results of a function. ``subqueries`` has a fourth kind.
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections import Counter
 from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
@@ -16,18 +15,20 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.names import counted, sql_table
-from kvql.result import Notice, WarningNotice
+from kvql.language.names import sql_name, sql_table
 from kvql.support.records import NamedTuple
-from kvql.values import Type, type_of
+from kvql.values import Type, display
 from kvql.values.limits import KEY_BYTES_MAX
 from kvql_server.catalog.records import Index
+from kvql_server.request.key_rule import padded, padded_column
 from kvql_server.request.memory import Memory, Overflow
 from kvql_server.request.running_request import PIECE_ROWS, Work
 from kvql_server.request.time_slices import SEARCHED_BYTES
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.operand_coercion import time_in
+from kvql_server.sql.expressions.library.operators import NUMBERS
+from kvql_server.sql.expressions.library.refusals import Refusal
 from kvql_server.sql.expressions.runtime import length_of
 from kvql_server.sql.expressions.traps import searched
 from kvql_server.sql.expressions.trees import Node, Slot, blamed
@@ -487,6 +488,8 @@ class HashJoin(Join):
                     if rest is None:
                         continue
                     return
+                for check in self.mixed:
+                    check.keep(1, batches)
                 await self._build(batches, for_vectors=batch.is_columnar)
             await self._check_dates(batch)
             for check in self.mixed:
@@ -590,8 +593,7 @@ class KeyJoin(Join):
     def __init__(self, left: Operator, scan: Scan, name: str, keys: Slot, node: Node) -> None:
         super().__init__([left], [scan.keys, scan.entries], [keys])
         self.scan, self._source, self.keys, self._node = scan, name, keys, node
-        self._others: Counter[Type] = Counter()
-        self._notices: list[Notice] = []
+        self._is_stored = self.context.builder.is_stored
         self._probed = 0
         self._vectors: Any = None
         """A hash table of all pairs, as soon as it is faster to make one than to look up the keys."""
@@ -611,7 +613,7 @@ class KeyJoin(Join):
         others = await columnar().joining.not_texts(batch[self.keys], self.work)
         for start in range(0, len(others), PIECE_ROWS):
             await self.work.turn()
-            self._note(others[start : start + PIECE_ROWS])
+            await self._check_numbers(others[start : start + PIECE_ROWS])
         async for some in self._vectors.partners(batch, [self.keys], self.added):
             yield some
 
@@ -625,10 +627,6 @@ class KeyJoin(Join):
         memory.free()
         return False
 
-    def forget(self) -> None:
-        self._others.clear()
-        super().forget()
-
     async def _looked_up(self, batch: Batch) -> Partners:
         scan, column = self.scan, batch[self.keys]
         transaction = self.context.transaction
@@ -640,27 +638,30 @@ class KeyJoin(Join):
             found = dict(zip(wanted, await scan.table.get_many(scan.table.namespace, wanted), strict=True))
             rows = [at for at, key in enumerate(keys, start) if type(key) is str and found.get(key) is not None]
             if len(rows) < len(keys):
-                self._note(keys)
+                await self._check_numbers(keys)
             present = [keys[at - start] for at in rows]
             yield rows, Batch({scan.keys: present, scan.entries: [found[key] for key in present]}, len(rows))
 
-    def _note(self, keys: Iterable[Any]) -> None:
-        """Keep a notice about values that are not TEXT: the user may have expected that 7 finds the key '7'."""
-        types = [type_of(key) for key in keys if type(key) is not str and key is not None]
-        if not types:
+    async def _check_numbers(self, values: Iterable[Any]) -> None:
+        """Refuse the statement if one of the values is a number, and a key has its digits."""
+        table = self.scan.table
+        notes = self.context.builder.notes
+        digits = list({display(value) for value in values if type(value) in NUMBERS})
+        if not digits or self._is_stored:
             return
-        self._others.update(types)
-        shown, notes = sql.text(self._node), self.context.builder.notes
-        hint = f"keys are TEXT; use CAST({shown} AS TEXT) = {sql_table(self._source)}.key"
-        notes[:] = [notice for notice in notes if notice not in self._notices]
-        self._notices = [
-            WarningNotice(
-                f"{counted(rows, 'row')} did not match any key in {self.scan.table.namespace}: {shown} is {kind.name}",
-                hint,
-            )
-            for kind, rows in sorted(self._others.items())
-        ]
-        notes += self._notices
+        shown = sql.text(self._node)
+        source = sql_table(self._source)
+        hint = f"keys are TEXT; use CAST({shown} AS TEXT) = {source}.key"
+        if (column := padded_column(table.record)) is not None:
+            hint = f"use the primary key column instead: {shown} = {source}.{sql_name(column)}"
+        refusal = Refusal(
+            f"cannot compare a number with the keys of {table.namespace} without a cast ({shown})",
+            hint,
+            errors.UNKNOWN_FUNCTION,
+        )
+        keys = [key for key in padded(table.record, digits) if len(key) <= KEY_BYTES_MAX]
+        if refusal not in notes and any(entry is not None for entry in await table.get_many(table.namespace, keys)):
+            notes.append(refusal)
 
 
 class Producer(NamedTuple):

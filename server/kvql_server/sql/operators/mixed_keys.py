@@ -1,18 +1,56 @@
-"""Notice numeric strings and numbers that miss each other in a hash table (``library.surprises``).
+"""Find numeric strings and numbers that miss each other in a hash table (``library.surprises``).
 
 Joins and set operations never compare such values directly, because their hashes differ. So they track which kinds of
-values occur in each of their inputs.
+values occur in each of their two inputs. If one has numbers and the other numeric strings, they compare the values.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from typing import Any, Final
 
-from kvql_server.sql.expressions.library.surprises import BOTH, OPPOSITE, Comparison, conflict, kinds_in
+from kvql_server.request.running_request import PIECE_ROWS, Work
+from kvql_server.sql.expressions.library.surprises import (
+    BOTH,
+    NUMBER,
+    NUMERIC_STRING,
+    OPPOSITE,
+    Comparison,
+    kinds_in,
+    numbers_in,
+)
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.vectors.base import Vector
+
+_KEPT_MAX: Final = 100_000
+"""The number of rows that the check keeps of an input that its operator doesn't keep in memory."""
+
+
+class _Input:
+    """The compared column of one input."""
+
+    def __init__(self) -> None:
+        self.kinds = 0
+        self.rows = 0
+        self.columns: list[Sequence[Any]] | None = []
+        """The batches that aren't yet in ``_numbers``, or None if there were too many to keep."""
+        self._numbers: dict[int, set[Any]] = {NUMBER: set(), NUMERIC_STRING: set()}
+
+    async def numbers(self, kind: int, work: Work) -> set[Any]:
+        """Return the values of one kind, as numbers."""
+        while self.columns:
+            async for values in _pieces(self.columns.pop(), work):
+                for one, numbers in self._numbers.items():
+                    numbers |= numbers_in(values, one)
+        return self._numbers[kind]
+
+
+async def _pieces(column: Sequence[Any], work: Work) -> AsyncIterator[list[Any]]:
+    for start in range(0, len(column), PIECE_ROWS):
+        await work.turn()
+        yield list(column[start : start + PIECE_ROWS])
 
 
 class MixedKeys:
@@ -22,12 +60,20 @@ class MixedKeys:
         self._context = context
         self.comparison = comparison
         self.slots = slots
-        self._kinds = [0] * len(slots)
+        self._inputs = [_Input(), _Input()]
+
+    def keep(self, side: int, batches: Sequence[Batch]) -> None:
+        """Use the batches that the operator keeps in memory anyway. Call ``add`` for each of them first."""
+        kept = _Input()
+        kept.kinds = self._inputs[side].kinds
+        kept.columns = [batch[self.slots[side]] for batch in batches] if kept.kinds else []
+        self._inputs[side] = kept
 
     async def add(self, side: int, batch: Batch, *, is_last: bool = False) -> None:
-        """Look at a batch of one input. With ``is_last``, the other of two inputs has been read already."""
-        wanted = OPPOSITE[self._kinds[1 - side]] if is_last else BOTH
-        wanted &= ~self._kinds[side]
+        """Look at a batch of one input. With ``is_last``, the other input has been read already."""
+        own = self._inputs[side]
+        other = self._inputs[1 - side]
+        wanted = OPPOSITE[other.kinds] if is_last else BOTH
         if not wanted or not batch.size:
             return
         column = batch[self.slots[side]]
@@ -37,6 +83,24 @@ class MixedKeys:
             found = await kinds_of(column, wanted, self._context.work)
         else:
             found = kinds_in(column, wanted)
-        self._kinds[side] |= found
-        if found and conflict(self._kinds):
-            self.comparison.report(self._context.builder.skipped)
+        for kind in (NUMBER, NUMERIC_STRING):
+            if kind & found & OPPOSITE[other.kinds] and await self._meets(column, kind, other):
+                self.comparison.report(self._context.builder.skipped)
+        if found and not is_last:
+            own.kinds |= found
+            own.rows += batch.size
+            if own.rows > _KEPT_MAX:
+                own.columns = None
+            elif own.columns is not None:
+                own.columns.append(column)
+
+    async def _meets(self, column: Sequence[Any], kind: int, other: _Input) -> bool:
+        """Return whether the other input may have one of a column's values of this kind, as the opposite kind."""
+        if other.columns is None:
+            return True
+        work = self._context.work
+        opposites = await other.numbers(OPPOSITE[kind], work)
+        async for values in _pieces(column, work):
+            if not opposites.isdisjoint(numbers_in(values, kind)):
+                return True
+        return False

@@ -210,13 +210,17 @@ class Scan(Operator):
         distinct = {(one.comparison.key, one.path, one.constants): one for one in own}
         return [(paths.index(one.path), one) for one in distinct.values()]
 
-    async def check_kinds(self, lookup: Lookup, sought: Sequence[Any]) -> None:
-        """Report the numeric strings that a lookup of numbers leaves out, and the reverse."""
+    async def check_kinds(self, lookup: Lookup, sought: Sequence[Any], *, reads_twins: bool = False) -> None:
+        """Report the numeric strings that a lookup of their numbers leaves out, and the reverse.
+
+        With ``reads_twins``, the lookup includes ``type_mismatch_detection.doubted``, as it does for constants."""
         transaction = self.context.transaction
         for position, field in self.compared_fields(lookup.declared, lookup.equal):
             if field.constants is None:
+                values = sought
                 kinds = 0 if position else kinds_in(sought)
             else:  # in a remote engine, another search would double the time of a simple query
+                values = field.constants.peek().constants
                 kinds = field.constants.peek().kinds() if transaction.abilities.is_near else 0
             if not kinds:
                 continue
@@ -224,7 +228,11 @@ class Scan(Operator):
 
             find = partial(index_type_mismatches.find_unguarded, transaction, self.table.namespace, self.work)
             prefix = index_type_mismatches.prefix_of(lookup, position)
-            if await index_type_mismatches.contains(find, lookup.declared, prefix, OPPOSITE[kinds]):
+            if not await index_type_mismatches.contains(find, lookup.declared, prefix, OPPOSITE[kinds]):
+                continue
+            # The condition itself checks the rows that the lookup reads.
+            read = type_mismatch_detection.doubted(values) if reads_twins or field.constants is not None else ()
+            if await index_type_mismatches.contains_twin(find, lookup.declared, prefix, values, read):
                 field.comparison.report(self.context.builder.skipped)
 
     async def _pages(self, path: access_path.Path) -> AsyncIterator[Page]:
@@ -236,7 +244,7 @@ class Scan(Operator):
             result = await self.chosen.only()
             lookup = part_for(self.chosen_by, result, self.chosen.use)
             if lookup is not None:
-                await self.check_kinds(lookup, keys_in(result, self.chosen.use, int) or ())
+                await self.check_kinds(lookup, keys_in(result, self.chosen.use, int) or (), reads_twins=True)
             if lookup is not None and (walk := self._shorter_walk(lookup)) is not None:
                 return self.table.read(path, self.order, walk, None, self.received)
             pages = self.table.read(path, self.order, lookup)

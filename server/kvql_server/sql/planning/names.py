@@ -24,6 +24,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Field
 from kvql_server.catalog.view_names import Sight
+from kvql_server.request.key_rule import padded_column
 from kvql_server.sql.expressions.code_fragments import HAS_ELSE, HAS_OPERAND, NEGATED, OF_ROW
 from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.library.operand_types import (
@@ -173,6 +174,8 @@ class Pairs(Member):
         self.scope = Scope("", fields, history=table.is_history, nullable=nullable, members=table.of_members)
         self.scope.has_large_hashes = table.has_large_hashes
         context.builder.scope.sources += (name,)
+        if (column := padded_column(table.record)) is not None:
+            context.builder.padded_keys[self.keys.code] = column
         context.builder.scope.has_collections |= table.record.has_collections and not table.of_members
         if table.of_members:
             self.columns = names.OF_MEMBERS
@@ -569,13 +572,18 @@ class Names:
         return owners[0].column(parts, parts) if owners else None
 
     def _of_using(self, name: str, node: Node) -> Node:
-        """Return a column of USING. Add a notice if another column has its name, which PostgreSQL refuses."""
+        """Return a column of USING. Raise 42702 if another column has its name, as PostgreSQL does."""
         name_key = self._dialect.name_key
         for own, other in self.columns:
             if name_key(own) == name_key(name) and other.identity != node.identity:
                 self.nest.rivalries.append(Rivalry(name, node, other))
-                message = f"{short(name)} refers to the USING column, but another table has a column with the same name"
-                note(self.nest.outer.context.builder, message, f"qualify {short(name)} with a table name")
+                if self.nest.outer.context.builder.may_refuse:
+                    shown = short(sql_name(name))
+                    raise errors.error(
+                        errors.AMBIGUOUS_COLUMN,
+                        f'column reference "{short(name)}" is ambiguous',
+                        hint=f"it is a USING column, but another table has one too; qualify {shown} with a table name",
+                    )
         return node
 
     def _beyond_column(self, parts: Sequence[str], level: Names) -> Node | None:

@@ -295,7 +295,7 @@ class Planner:
             )
         else:
             made = self._subtraction(source, sides)
-        if isinstance(made, Subtract) or not source.option:
+        if isinstance(made, Subtract):
             made.check_kinds(list(zip(first.names, second.names, strict=True)))
         flow = Flow(made)
         slots = made.added[: len(first.slots)]

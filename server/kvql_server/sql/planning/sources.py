@@ -222,7 +222,7 @@ class From:
     def _view(self, view: View, name: str) -> Plan:
         """Plan a view under the rules of its definition."""
         rules, own = self._context.builder.rules, [one.name for one in view.record.fields]
-        with self._context.under(rules_of_view(view.dialect, rules)):
+        with self._context.under(rules_of_view(view.dialect, rules)), self._context.in_view():
             plan = self._queries.plan(view.query, self._queries.nest_in(self._nest), None)
             if not rules.dialect.has_json_scalars:
                 flow = Flow(plan.last)

@@ -13,10 +13,9 @@ from typing import Final, NamedTuple
 import msgspec
 
 from kvql import errors
-from kvql.language.names import RESERVED, VALUE, exact, listed, part, short
+from kvql.language.names import RESERVED, VALUE, exact, part
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
-from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.scope import without
 from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.operators.base import Context, Operator
@@ -101,9 +100,13 @@ class Stars:
         """Remove columns that depend on the rows. A name that they lack may be right for other rows."""
         own = [name for name, _ in columns]
         known = [name for name in excluded if name.lower() in map(str.lower, own)]
+        builder = self._context.builder
         for name in [name for name in excluded if name not in known]:
-            hint = f"the columns are {listed(list(map(short, own)))}"
-            note(self._context.builder, f"EXCLUDE has no effect for {short(name)}: no row has this field", hint)
+            # The check after the last row refuses the name if it is similar to a column, and no pair has such a field.
+            field = builder.path("", (exact(name),))
+            field.asked = field.is_excluded = True
+            field.names[0] = dict.fromkeys(own)
+            builder.note_field_names(field.steps)
         return columns if self.unknown else without(columns, known)
 
     def _fields(self, node: Node, parts: Sequence[str], at: int) -> list[Named]:

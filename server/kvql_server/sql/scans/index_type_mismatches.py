@@ -1,25 +1,28 @@
 """Find out whether an indexed field contains numbers or numeric strings (``library.surprises``).
 
-A lookup of ``zip = 5201`` never reads the row with ``'05201'``, so the condition can't notice it. But an index sorts
-its entries by type, and a single seek usually shows whether there is such a row.
+A lookup of ``zip = 5201`` never reads the row with ``'5201.0'``, so the condition can't notice it. But an index sorts
+its entries by type, and a single seek usually shows that there are no numeric strings at all.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from typing import Final
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any, Final
 
+from kvql.values import display
 from kvql_server.catalog.records import Index
-from kvql_server.engines.index_entries import END, PART, Found, Search
+from kvql_server.engines.index_entries import END, PART, Found, Search, entries_of
 from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions import index_terms
-from kvql_server.sql.expressions.library.surprises import AFTER_DIGITS, NUMBER, NUMERIC_STRING, kind_of
-from kvql_server.sql.scans.index_choice import Lookup
+from kvql_server.sql.expressions.library.surprises import AFTER_DIGITS, NUMBER, NUMERIC_STRING, as_number, kind_of
+from kvql_server.sql.scans.index_choice import FOUND_MAX, Lookup
 from kvql_server.transaction import Transaction
 
 Find = Callable[[Search], Awaitable[Found | None]]
 _SEEKS_MAX: Final = 32
 """The search gives up after this many strings that only begin like numbers, such as dates."""
+_ZEROS_MAX: Final = 8
+"""The number of trailing zeros up to which the strings of a number, such as ``9.90``, are looked up."""
 
 
 def prefix_of(lookup: Lookup, position: int) -> str:
@@ -31,7 +34,7 @@ def prefix_of(lookup: Lookup, position: int) -> str:
 
 
 async def find_unguarded(transaction: Transaction, namespace: str, work: Work, search: Search) -> Found | None:
-    """Search an index without causing conflicts, because the result only decides about a notice."""
+    """Search an index without causing conflicts, because the result only decides whether the statement is refused."""
     for fetch in transaction.indexes.complete(namespace, search):
         await (work.turn() if fetch is None else fetch())
     with transaction.looking():
@@ -45,6 +48,25 @@ async def contains(find: Find, index: Index, prefix: str, kinds: int) -> bool:
         if found is not None and found.keys:
             return True
     return bool(kinds & NUMERIC_STRING) and await _contains_numeric_string(find, index, prefix + index_terms.TEXT)
+
+
+async def contains_twin(find: Find, index: Index, prefix: str, values: Iterable[Any], ignored: Iterable[Any]) -> bool:
+    """Return whether the field that follows ``prefix`` has one of the numbers as a string, or the reverse."""
+    twins = {index_terms.part(twin) for value in values for twin in _twins_of(value)}
+    terms = sorted([prefix + part for part in twins.difference(map(index_terms.part, ignored))])
+    is_last_field = prefix.count(PART) + 1 == len(index.paths)
+    ranges = [entries_of(term) if is_last_field else (term + PART, term + index_terms.UNTIL) for term in terms]
+    found = await find(Search(index, tuple(ranges), FOUND_MAX)) if ranges else None
+    return found is not None and bool(found.keys)
+
+
+def _twins_of(value: Any) -> list[Any]:
+    if kind_of(value) != NUMBER:
+        return [as_number(value)] if kind_of(value) else []
+    whole, _, fraction = display(value).partition(".")
+    fraction = fraction.rstrip("0")
+    padded = [f"{whole}.{fraction}{'0' * zeros}".removesuffix(".") for zeros in range(_ZEROS_MAX + 1)]
+    return [string for string in padded if kind_of(string)]
 
 
 async def _contains_numeric_string(find: Find, index: Index, prefix: str) -> bool:

@@ -1,7 +1,7 @@
-"""Pick a sample row for each notice about a surprising result (``library.surprises``) in vectorized execution.
+"""Find the rows in which vectorized execution compares a numeric string with a number (``library.surprises``).
 
-Millions of rows may cause the same notice. So the kernels compute all of them, and only the first such row, the
-*witness*, also goes to the code for single rows, which records it.
+The kernels compute all rows. These rows, the *witnesses*, also go to the code for single rows, which decides whether
+the statement is refused.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from kvql_server.sql.expressions.library.surprises import NUMBER, NUMERIC_STRING
 from kvql_server.sql.expressions.subquery_results import Members
 from kvql_server.sql.vectors import kinds
 from kvql_server.sql.vectors.base import Constant
-from kvql_server.sql.vectors.dictionary import FALSE, NULL, STEP, TRUE
+from kvql_server.sql.vectors.dictionary import STEP
 from kvql_server.sql.vectors.documents import Documents, opened
 from kvql_server.sql.vectors.kinds import Coded, Mask, Plain, either, some
 
@@ -111,23 +111,19 @@ def _has_only_strings(vector: Any) -> bool:
 
 
 class ComparisonWitness:
-    """Finds a row that compares a numeric string with a number. ``constants`` are the kinds of the constants."""
+    """Finds the rows that compare a numeric string with a number. ``constants`` are the kinds of the constants.
+
+    Only the code for single rows can tell whether the string spells that number, so it gets all these rows."""
 
     def __init__(self, columns: Sequence[int], constants: int) -> None:
         self._columns = columns
         self._constants = constants
-        self._results: set[int] = set()
-        """The results that have a witness. A row that matches causes no notice, so each result needs its own."""
 
     async def rows(self, inputs: Sequence[Any], result: Plain, active: Mask, work: Work) -> list[int]:
         mixed = await self._mixed([inputs[at] for at in self._columns], work)
-        if mixed is None or not isinstance(result, Coded):
-            return _first(mixed, active)
-        found = []
-        for code in {FALSE, NULL, TRUE} - self._results:
-            if first := _first(mixed & (result.codes == code), active):
-                self._results.add(code)
-                found += first
+        if mixed is None:
+            return []
+        found: list[int] = np.flatnonzero(mixed if active is None else mixed & active).tolist()
         return found
 
     async def _mixed(self, columns: Sequence[Any], work: Work) -> Mask:

@@ -100,8 +100,9 @@ def allows_all(path: Path) -> bool:
 
 
 def _absent(builder: Builder) -> list[Notice]:
-    from kvql_server.sql.expressions import notices
+    from kvql_server.sql.expressions import misspelt_fields, notices
 
+    need(not any(misspelt_fields.find(builder)))  # the executor searches the namespace for the field
     found = notices(builder)
     need(not any(map(metadata_meant, found)))  # the executor searches other pairs
     need(all(one.sqlstate != SLIP for one in found))  # its hint needs the values of this execution
@@ -293,7 +294,6 @@ class Code:
         """Return the lines that compute what follows from the parameters, and those that look for notices."""
         from kvql_server.sql.expressions.access_path import Path
         from kvql_server.sql.expressions.fields import present
-        from kvql_server.sql.expressions.library import surprises
         from kvql_server.sql.expressions.runtime import ttl_of
 
         builders = constants.builders
@@ -321,10 +321,6 @@ class Code:
             before.insert(0, "skipped.clear()")
             # this code doesn't identify its rows, so only the general path can tell which of them count as skipped
             after.append("if skipped.types or skipped.doubts or skipped.retracted is not None: raise Unusual")
-            if any(builder.reports_slips for builder in builders):
-                given = ", ".join([f"{at}: {constants.parameters[at].name}" for at in sorted(self._in_expressions)])
-                report = self.bind(surprises.notices)
-                after.append(f"if skipped.surprises: notices = {report}(skipped, {{{given}}})")
         for notes in [name for name in sorted(used) if any(self.variables.get(name) is one.notes for one in builders)]:
             before.insert(0, f"{notes}.clear()")
             after.append(f"if {notes}: raise Unusual")

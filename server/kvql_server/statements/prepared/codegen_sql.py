@@ -180,7 +180,7 @@ class Statements(ByKeys):
     def _ending(self, returning: Returning | None, assignments: str, count: str = "len(writes)") -> Ending:
         code = self._code
         if assignments:
-            code.unless(f"{assignments}.new_fields.missing and {assignments}.new_fields.notices()")
+            code.unless(f"{assignments}.new_fields.missing and {assignments}.new_fields.suspects()")
         if returning is None:
             return "()", count, 0
         code.unless(f"{code.bind(weight)}(tuple(rows)) > {_RETURNED_BYTES_MAX}")

@@ -1,5 +1,8 @@
 """Generate the checks with which a prepared function notices numbers that miss numeric strings in a hash table or an
 index (see ``operators.mixed_keys`` and ``scans.index_type_mismatches``).
+
+These checks only compare the kinds of values. If one reports a conflict, the statement runs again on the general path,
+which looks for a string that spells one of the numbers.
 """
 
 from __future__ import annotations

@@ -344,6 +344,7 @@ class _Planning:
             return write_plans.described(binder)
 
         context.describes = True
+        context.builder.tolerates_mistakes = True  # the query may be that of CREATE VIEW
         context.builder.literals = {}
         written = sql_context(context.call).written
         finished = {} if written is None else written.rows  # these are plain rows by now

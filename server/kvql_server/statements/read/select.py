@@ -18,6 +18,7 @@ from kvql_server.request.pages import Pages
 from kvql_server.sql import expressions
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import steps_of, total_steps
+from kvql_server.sql.expressions import misspelt_fields
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Context, Operator
@@ -48,11 +49,14 @@ class Ready(NamedTuple):
     columns: tuple[ResultColumn, ...]
     described: tuple[Column, ...] | None
     """See ``planned.description``."""
+    pairs: list[tuple[str, Table]]
+    """See ``planned.sources_of``."""
 
     @classmethod
     def of(cls, planner: Planner, plan: Plan, call: Call) -> Ready:
         sources = planned.tables_of(planner), planned.views_of(planner, call), planned.reports_of(planner)
-        return cls(planner.context, plan, *sources, planned.columns_of(plan), planned.description(planner, plan))
+        described = planned.description(planner, plan)
+        return cls(planner.context, plan, *sources, planned.columns_of(plan), described, planned.sources_of(planner))
 
 
 async def select(
@@ -159,9 +163,13 @@ async def _measured(rows: AsyncIterator[Any], last: Operator, stages: list[Stage
 
 
 async def _finish(notices: list[Notice], ready: Ready, call: Call, at_end: AtEnd = None) -> None:
-    """Add the notices that are known only after the last row."""
+    """Refuse the mistakes, and add the notices, that are known only after the last row."""
     context, tables = ready.context, ready.tables
     transaction = context.transaction
+    if any(misspelt_fields.find(context.builder)):
+        from kvql_server.statements.read.misspellings import check_query
+
+        await check_query(context, ready.pairs)
     notices += expressions.notices(context.builder)
     for namespace in {table.namespace for table in tables if table.is_current} if notices else ():
         await correct_hints(transaction, call, namespace, notices)

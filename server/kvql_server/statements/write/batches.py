@@ -28,7 +28,7 @@ from kvql_server.sql.expressions.access_path import Path, compared, intersect
 from kvql_server.sql.history import retention
 from kvql_server.sql.scans import pairs
 from kvql_server.statements.watching.watcher import dropped
-from kvql_server.statements.write.updates.new_field_warnings import NewFields
+from kvql_server.statements.write.updates.new_fields import NewFields
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -280,8 +280,6 @@ class Batches:
             for field in builder.paths.values():
                 field.found = field.found or field.steps in self._found
             result.notices = expressions.notices(builder)
-            if self.new_fields is not None:
-                result.notices += self.new_fields.notices()
         return result
 
     def committed(self, result: Result) -> None:

@@ -65,10 +65,14 @@ async def merge(transaction: Transaction, call: Call) -> Result:
             actions = await aside(call.work, total_steps(expressions_in(command)), made.actions)
             if call.request.mode == pb.MODE_EXPLAIN:
                 return explained(made.stages())
-            names = PlannedNames(planner, plan, is_alone=False)
+            names = PlannedNames(planner, plan, is_alone=False, may_add_fields=bool(made.updates))
             await made.run(actions)
             if made.count:
                 await names.check_others(command)
+            await names.check_spelling(made.count)
+            for assignments in made.updates:
+                await names.check_new_fields(assignments.new_fields)
+            expressions.refuse_mistakes(planner.context.builder)
     except errors.Error as e:
         e.item = e.part = 0  # clients do not number the steps of MERGE
         sql_context(call).places.clear()
@@ -111,7 +115,7 @@ class _Merge:
         self._now = time_of(transaction, call)
         self._applier = Applier(transaction, call, self._namespace, record)
         self._changed: set[str] = set()
-        self._updates: list[Assignments] = []
+        self.updates: list[Assignments] = []
         self.count = 0
 
     def stages(self) -> list[Stage]:
@@ -159,7 +163,7 @@ class _Merge:
             admission = Admission(self._transaction, self._call, self._namespace, self._record)
             setting = SetPlan(feed, self._plan.target, clause.assignments)
             assignments = Assignments(setting, admission, self._now, "MERGE")
-            self._updates.append(assignments)
+            self.updates.append(assignments)
             return _Action(assignments.projection, partial(self._update, assignments))
         return _Action(None, self._delete)  # DO NOTHING gets no rows
 
@@ -225,8 +229,8 @@ class _Merge:
         async def write(rows: Batch) -> None:
             proposed = await convert.rows(transaction, call, rows[projection.added])
             conflicts = Conflicts(transaction, call, namespace, record, self._now)
-            if len(self._updates) == 1:
-                conflicts.inserted = UpsertFacts(self._updates[0].effects, is_inserted)
+            if len(self.updates) == 1:
+                conflicts.inserted = UpsertFacts(self.updates[0].effects, is_inserted)
             await self._applier.insert(proposed, conflicts, insert.default_end(call, record, self._now))
 
         return _Action(projection, write)

@@ -3,6 +3,9 @@
 ``expressions.misspelt_names`` finds the field names that a statement depends on. The check runs after the statement has
 read and changed its pairs. Most fields were found in these pairs, and need no search. For any other field, the check
 searches the whole namespace until one pair has it. This search never makes the transaction conflict with others.
+
+``check_spelling`` applies to every field, but only if ``expressions.misspelt_fields`` has found
+evidence of a mistake, such as a similar name.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.names import METADATA, is_slip, short
+from kvql.language.names import METADATA, short
 from kvql.protocol import phrases
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Value
@@ -23,20 +26,24 @@ from kvql_server.engines.base import Page, Put
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps
-from kvql_server.sql.expressions import Builder
+from kvql_server.sql.expressions import Builder, misspelt_fields
 from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.batch_function_builder import absent
 from kvql_server.sql.expressions.decoding import nodes_with
-from kvql_server.sql.expressions.fields import EACH, EACH_MEMBER, FieldPath, json_in, shown, wild_depths
+from kvql_server.sql.expressions.fields import EACH, EACH_MEMBER, Decoder, FieldPath, json_in, shown, wild_depths
+from kvql_server.sql.expressions.misspelt_fields import Misspelling, in_brackets, is_misspelling
 from kvql_server.sql.expressions.misspelt_names import ANY, TRUE, Mention, Program, mentions
 from kvql_server.sql.expressions.scope import is_meant, source_of
 from kvql_server.sql.expressions.trees import Reference, Slot
+from kvql_server.statements.read.misspellings import has_value, refuse_unless_refuted
+from kvql_server.statements.read.planned import sources_of
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql_server.sql.operators.tables import Table
     from kvql_server.sql.planning.queries import Planner
     from kvql_server.sql.planning.write_plans import ChangePlan, MergePlan
+    from kvql_server.statements.write.updates.new_fields import NewFields
 
 _PAGE: Final = 4096
 _LOOKED_AROUND: Final = 1_000
@@ -68,7 +75,14 @@ class WrongNames:
     """Finds misspelt field names in one statement. Create it before the statement writes anything."""
 
     def __init__(
-        self, transaction: Transaction, call: Call, namespace: str, builder: Builder, members: Table | None = None
+        self,
+        transaction: Transaction,
+        call: Call,
+        namespace: str,
+        builder: Builder,
+        members: Table | None = None,
+        *,
+        may_add_fields: bool = False,
     ) -> None:
         self._members = members
         self._absence = f"no {'pair' if members is None else 'member'} of {namespace} has it"
@@ -76,7 +90,7 @@ class WrongNames:
         self._work = call.work
         self._namespace = namespace
         self._builder = builder
-        may_search = not all(path.found for path in builder.paths.values())
+        may_search = may_add_fields or not all(path.found for path in builder.paths.values())
         self._before = transaction.reading.decided(namespace) if may_search else None
         self._looked_around = 0
 
@@ -106,6 +120,31 @@ class WrongNames:
         missing = await self._nowhere([suspect], earlier)
         self._refuse_first(missing)
         suspect.field.found = not missing
+
+    async def refutes(self, misspelling: Misspelling, earlier: AsyncIterator[Page] | None = None) -> bool:
+        """Return whether a pair had the field before the statement, has got it now, or is among ``earlier``."""
+        if self._members is not None:
+            return await self._has_any(self._members.read(FULL, "key"), misspelling.is_refuted_by)
+        for pages in (self._written(), self._as_before(), earlier):
+            if pages is not None and await self._has_any(pages, misspelling.is_refuted_by):
+                return True
+        return False
+
+    async def check_new_fields(self, new_fields: NewFields) -> None:
+        """Raise 42703 if SET or REMOVE names a field that no pair had, and an updated pair has a similar one."""
+        for path, meant in new_fields.suspects():
+            field = FieldPath(path, Decoder(), looks=False)
+            pages = self._as_before() if self._members is None else self._members.read(FULL, "key")
+            if not await self._has_any(pages, partial(_has_field, field)):
+                suggestion = short(shown(meant))
+                raise errors.error(
+                    errors.UNKNOWN_COLUMN,
+                    f"column {short(shown(path))} does not exist: {self._absence}",
+                    hint=f"{phrases.DID_YOU_MEAN.format(suggestion)} if not, use {short(_in_full(path))}",
+                ).about(suggestion=suggestion)
+
+    async def _has_any(self, pages: AsyncIterator[Page], test: Callable[[Value], bool]) -> bool:
+        return await has_value(pages, test, self._work, self._builder)
 
     def _refuse_first(self, missing: list[Suspect]) -> None:
         if missing:
@@ -164,7 +203,13 @@ class PlannedNames:
     """Finds misspelt field names in all sources of an UPDATE, DELETE or MERGE. Create it before the first write."""
 
     def __init__(
-        self, planner: Planner, plan: ChangePlan | MergePlan, *, is_alone: bool, earlier: Earlier | None = None
+        self,
+        planner: Planner,
+        plan: ChangePlan | MergePlan,
+        *,
+        is_alone: bool,
+        earlier: Earlier | None = None,
+        may_add_fields: bool = False,
     ) -> None:
         context = planner.context
         self._planner = planner
@@ -177,7 +222,10 @@ class PlannedNames:
             for one in planner.pairs
             if one.table.of_members
         }
-        self._tables = {name: names(name, context.builder) for name in {one.table.namespace for one in planner.pairs}}
+        self._tables = {
+            name: names(name, context.builder, may_add_fields=may_add_fields)
+            for name in {one.table.namespace for one in planner.pairs}
+        }
 
     def _of(self, table: Table) -> WrongNames:
         return self._of_members.get(table) or self._tables[table.namespace]
@@ -198,6 +246,22 @@ class PlannedNames:
         # a statement that names a key is excused, because it changes one pair; but a collection has many members
         path = FULL if plan.target.table.of_members and changed else plan.path
         await self._of(plan.target.table).check(programs, changed, path, self._earlier_pairs(plan.target.table))
+
+    async def check_spelling(self, changed: int) -> None:
+        """Raise 42703 if there is evidence that any field of the statement is misspelt."""
+
+        async def refutes(table: Table, misspelling: Misspelling) -> bool:
+            earlier = self._earlier_pairs(table) if table.is_current else table.read(FULL, "key")
+            return await self._of(table).refutes(misspelling, earlier)
+
+        builder = self._planner.context.builder
+        # A job that renames or removes a field can run again after the last one is gone.
+        found = [one for one in misspelt_fields.find(builder) if changed or not one.field.is_tested_for_presence]
+        if found:
+            await refuse_unless_refuted(builder, found, sources_of(self._planner), refutes)
+
+    async def check_new_fields(self, new_fields: NewFields) -> None:
+        await self._of(self._plan.target.table).check_new_fields(new_fields)
 
     async def check_others(self, command: Command) -> None:
         """Raise 42703 if the statement depends on another field that no pair of its namespace has."""
@@ -249,6 +313,11 @@ class SelectedNames:
                     await names.refuse(suspect, None)
 
 
+def _has_field(field: FieldPath, value: Value) -> bool:
+    document = json_in(value)
+    return type(document) is Json and field.is_name_in(document)
+
+
 def _absent_fields(
     planner: Planner,
     filters: Sequence[pb.Expression],
@@ -284,7 +353,7 @@ def _similar_name(suspect: Suspect) -> str | None:
     """Return the name of a field that was seen, and that differs from the absent one by one typing error."""
     for depth, step in enumerate(suspect.field.steps):
         for name in suspect.field.names.get(depth, ()):
-            if name != step and is_slip(str(step), name):
+            if is_misspelling(str(step), name):
                 return name
     return None
 
@@ -367,7 +436,8 @@ def _refusal(builder: Builder, suspect: Suspect, why: str) -> Error:
     notice = absent(suspect.field, builder.scope)
     near = notice.hint
     suggestion = notice.suggestion
-    field = short(_in_full(steps))
+    is_doubtful = misspelt_fields.has_evidence(suspect.field)
+    field = short(in_brackets(steps) if is_doubtful else _in_full(steps))
     if suspect.field.in_items:
         suggestion = short(shown(suspect.field.in_items))
         near = phrases.DID_YOU_MEAN.format(suggestion)

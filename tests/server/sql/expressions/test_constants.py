@@ -97,8 +97,8 @@ def test_a_kept_plan_reads_each_constant_anew(connection):
     for number in (1, 2, 1, 2, 1):
         assert keys(connection, "SELECT key WHERE key = ?", number) == [str(number)]
         assert keys(connection, "SELECT key FROM t WHERE id = ?", str(number)) == ["ab"[number - 1]]
-        [notice] = connection.execute("SELECT key FROM t WHERE key = 'a' AND zip = ?", [number]).notices
-        assert notice.message == "this comparison can never match: zip cannot be INTEGER"
+        with pytest.raises(kvql.ProgrammingError, match="this comparison can never match: zip cannot be INTEGER"):
+            connection.execute("SELECT key FROM t WHERE key = 'a' AND zip = ?", [number])
         connection.execute("UPDATE main SET v = v || ? WHERE key = ?", [f"[{number}]", 2])
     assert connection.get("2") == {"v": [1, 1, 2, 1, 2, 1]}
     for text in ("x", "x", "x", "[3"):

@@ -115,10 +115,29 @@ def test_conditions(connection, condition, keys):
     ("condition", "keys"),
     [("zip = 1067", ""), ("qty = '11'", ""), pytest.param(f"qty IN ('11', 3{', g' * 70})", "b", id="a long list")],
 )
-def test_a_numeric_string_beside_another_number_is_only_a_doubt(connection, condition, keys):
-    with pytest.warns(kvql.ResultWarning):
-        found, [notice] = read(connection, f"SELECT key FROM d WHERE {condition} ORDER BY key")
-    assert (found, notice.severity) == (list(keys), "NOTICE")
+def test_a_numeric_string_beside_another_number_is_no_mistake(connection, condition, keys):
+    assert read(connection, f"SELECT key FROM d WHERE {condition} ORDER BY key") == (list(keys), [])
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "key FROM d WHERE qty = '10'",
+        "key FROM d WHERE '10' <> qty",
+        "key FROM d WHERE qty IN ('10.0', '4')",
+        "key FROM d WHERE zip = 89073",
+        "key FROM d WHERE zip = ANY (ARRAY[89073, 1])",
+        "key FROM d WHERE '3' = ANY (ns)",
+        "key FROM d WHERE qty > '5'",
+        "CASE qty WHEN '3' THEN 1 END FROM d",
+        "nullif(qty, '3') FROM d",
+        "count(*) FROM d x JOIN d y ON x.key = y.key AND y.qty = '7'",
+    ],
+)
+def test_a_numeric_string_beside_its_number_is_refused(connection, query):
+    with pytest.raises(kvql.ProgrammingError, match="numeric string with a number") as raised:
+        read(connection, f"SELECT {query}")
+    assert raised.value.sqlstate == "42883"
 
 
 @pytest.mark.parametrize(
@@ -189,20 +208,10 @@ def test_values(connection, query, values):
 @pytest.mark.parametrize(
     ("query", "values", "words"),
     [
-        ("key FROM d WHERE qty = '10'", [], "use '10'::text"),
-        ("key FROM d WHERE '10' <> qty", ["a", "b", "c"], "for the number, use 10"),
-        ("key FROM d WHERE qty IN ('10.0', '4')", [], "for the number"),
-        ("key FROM d WHERE zip = 89073", [], "use '89073'"),
-        ("key FROM d WHERE zip = ANY (ARRAY[89073, 1])", [], "use '89073'"),
         ("key FROM d WHERE open = 'yes'", [], "use true"),
         ("key FROM d WHERE open IS NOT DISTINCT FROM 0", [], "use false"),
-        ("key FROM d WHERE '3' = ANY (ns)", [], "use 3"),
-        ("key FROM d WHERE qty > '5'", [], "remove the quotes"),
-        ("CASE qty WHEN '3' THEN 1 END FROM d", [None] * 3, "use 3"),
-        ("nullif(qty, '3') FROM d", [10, 3, 7], "use 3"),
         ("coalesce(qty, '0') FROM d", [10, 3, 7], "use 0"),
         ("greatest(qty, '0') FROM d", ["0"] * 3, "use 0"),
-        ("count(*) FROM d x JOIN d y ON x.key = y.key AND y.qty = '7'", [0], "use 7"),
         ("key FROM d WHERE at > '2026-01-31 12:00:00'", ["a", "b"], "use TIMESTAMP '2026-01-31 12:00:00'"),
         ("key FROM d WHERE at < '2026-01-31 12:00:00'", ["c"], "TIMESTAMP"),
         ("key FROM d WHERE at BETWEEN '2026-01-31' AND '2026-01-31 23:59'", [], "TIMESTAMP"),
@@ -246,6 +255,10 @@ def test_kept_results_have_a_notice(connection, query, values, words):
         ("DELETE FROM t USING d x LEFT JOIN d y ON y.key = x.key AND y.qty = '10' WHERE y.key IS NULL", "42883"),
         ("DELETE FROM t USING d WHERE d.g = t.id AND d.qty <> '10'", "42883"),
         ("INSERT INTO d VALUES ('a', 1) ON CONFLICT DO UPDATE SET value = 1 WHERE d.qty <> '10'", "42883"),
+        ("UPDATE d SET qty = 10 WHERE qty = '10'", "42883"),
+        ("DELETE FROM d WHERE NOT qty <> '10'", "42883"),
+        ("DELETE FROM d WHERE key IN (SELECT key FROM d WHERE qty = '10')", "42883"),
+        ("UPDATE d SET qty = nullif(qty, '10')", "42883"),
         ("DELETE FROM d WHERE at > '2026-01-31 12:00:00'", "42883"),
         ("DELETE FROM d WHERE NOT at < '2026-01-31 12:00:00'", "42883"),
         ("DELETE FROM d WHERE at NOT BETWEEN '2026-01-30 00:00' AND '2026-01-31 12:00'", "42883"),
@@ -270,16 +283,10 @@ def test_a_write_that_would_destroy_data_fails(connection, statement, sqlstate):
 @pytest.mark.parametrize(
     ("statement", "count", "has_notice"),
     [
-        ("UPDATE d SET qty = 10 WHERE qty = '10'", 0, True),
-        ("DELETE FROM d WHERE NOT qty <> '10'", 0, True),
-        ("DELETE FROM d WHERE key IN (SELECT key FROM d WHERE qty = '10')", 0, True),
-        pytest.param(
-            "DELETE FROM d WHERE qty <> '11'", 3, True, marks=pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
-        ),
+        ("DELETE FROM d WHERE qty <> '11'", 3, False),
         ("DELETE FROM d WHERE qty <> '10'::text", 3, False),
         ("DELETE FROM d WHERE at < '2026-01-31 12:00:00'", 1, True),
         ("DELETE FROM d WHERE at > '2026-01-31 12:00:00' AND name <> 'Ann'", 1, True),
-        ("UPDATE d SET qty = nullif(qty, '10')", 3, True),
         ("UPDATE d SET tags = coalesce(tags, '{}')", 3, True),
         ("UPDATE d SET o = coalesce(o, '{}')", 3, False),
         ("UPDATE d SET name = '[1]'", 3, False),

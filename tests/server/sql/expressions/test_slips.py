@@ -1,4 +1,4 @@
-"""A slip keeps its result, and its hint is the statement that was meant."""
+"""A slip is refused or gets a notice, and its hint has the statement that was meant."""
 
 import re
 import warnings
@@ -14,6 +14,7 @@ from kvql_shell.main import main
 import kvql
 from kvql.compiler import compile_statement
 from kvql.errors import SLIP
+from kvql.result import Notice
 from tests.repetitions import enough
 
 A = {"n": 1, "o": {"x": "u"}, "t": ["a", "b", "c", "d"], "r": "b", "ids": [1, 2], "items": [{"q": 1}, {"s": "z"}]}
@@ -139,9 +140,15 @@ def con() -> Iterator[kvql.Connection]:
 
 
 def slips(con: kvql.Connection, statement: str, parameters: Any = None) -> list[Any]:
-    cursor = con.execute(statement, parameters)
-    if cursor.columns:
-        cursor.fetchall()
+    """Return the notices about slips. An error is returned like a notice, with its suggested statement as the hint."""
+    try:
+        cursor = con.execute(statement, parameters)
+        if cursor.columns:
+            cursor.fetchall()
+    except kvql.Error as error:
+        if error.facts.get("suggestion") is None:
+            raise
+        return [Notice(error.message, error.facts["suggestion"], error.sqlstate)]
     return [one for one in cursor.notices if one.sqlstate == SLIP]
 
 
@@ -166,6 +173,7 @@ def test_the_hint_of_a_write(con: kvql.Connection, statement: str, words: str, c
 @pytest.mark.parametrize(("statement", "column"), READS, ids=range(len(READS)))
 def test_the_hint_of_a_query(con: kvql.Connection, statement: str, column: list[Any]) -> None:
     [slip] = slips(con, statement)
+    assert slip.sqlstate != SLIP or "LIKE" in statement
     assert [slips(con, statement) for _ in range(policy.AFTER + 2)][-1] == [slip]
     assert slips(con, slip.hint) == []
     assert [row[0] for row in con.execute(slip.hint)] == column
@@ -184,8 +192,11 @@ def test_right_statements_are_quiet(con: kvql.Connection) -> None:
 
 @pytest.mark.filterwarnings("ignore::UserWarning")
 def test_a_write_through_an_array_names_the_path_with_all_items(con: kvql.Connection) -> None:
-    assert [one.hint for one in con.execute("UPDATE main REMOVE items.s").notices] == ["did you mean items[*].s?"]
-    for statement in ("UPDATE main SET items.s = 1", "DELETE FROM main WHERE items.s IS NULL"):
+    for statement in (
+        "UPDATE main REMOVE items.s",
+        "UPDATE main SET items.s = 1",
+        "DELETE FROM main WHERE items.s IS NULL",
+    ):
         with pytest.raises(kvql.Error, match=re.escape("items[*].s")):
             con.execute(statement)
 
@@ -201,8 +212,8 @@ def test_a_renamed_key_counts_where_it_differs(con: kvql.Connection) -> None:
 @pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 def test_a_dotted_name_is_suggested(con: kvql.Connection, statement: str) -> None:
     con.execute('PUT c {"l": {"a.b": 1}}')
-    notices = con.execute(statement).notices
-    assert [one.hint for one in notices] == ['did you mean l."a.b"?']
+    with pytest.raises(kvql.ProgrammingError, match=re.escape('did you mean l."a.b"?')):
+        con.execute(statement)
 
 
 @pytest.mark.parametrize(

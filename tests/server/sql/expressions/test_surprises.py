@@ -1,6 +1,5 @@
-"""Strings that are compared with numbers get one notice on every path."""
+"""A numeric string that would miss its number is refused on every path."""
 
-import warnings
 from contextlib import nullcontext
 
 import pytest
@@ -12,7 +11,7 @@ from tests.soak import columns
 
 pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 
-COMPARISON = [(Reason.STRING_COMPARED_WITH_NUMBER, errors.DOUBT)]
+COMPARISON = [(Reason.STRING_COMPARED_WITH_NUMBER, errors.UNKNOWN_FUNCTION)]
 CASES = {
     "SELECT key FROM c WHERE zip = 75": COMPARISON,
     "SELECT key FROM c WHERE name = 'n75' AND zip = 75": COMPARISON,
@@ -22,7 +21,10 @@ CASES = {
     "SELECT key FROM c WHERE 75 = ANY (zips)": COMPARISON,
     "SELECT key FROM c WHERE zip = n": COMPARISON,
     "SELECT CASE zip WHEN 75 THEN 1 END FROM c": COMPARISON,
-    "SELECT key FROM o WHERE zip = '999'": COMPARISON,
+    "SELECT key FROM o WHERE zip = '75.0'": COMPARISON,
+    "SELECT key FROM o WHERE zip = '999'": [],
+    "SELECT key FROM c WHERE zip = 999": [],
+    "SELECT count(*) FROM o JOIN c ON c.zip = o.qty": [],
     "SELECT count(*) FROM o JOIN c ON c.zip = o.zip": COMPARISON,
     "SELECT count(*) FROM o FULL JOIN c USING (zip)": COMPARISON,
     "SELECT c.key FROM o JOIN c ON c.zip = o.zip WHERE o.key = 'k75'": COMPARISON,
@@ -35,16 +37,16 @@ CASES = {
     "SELECT key FROM o WHERE key = 'k75' AND EXISTS (SELECT 1 FROM c WHERE c.zip = o.zip)": COMPARISON,
     "SELECT zip FROM o EXCEPT SELECT zip FROM c": COMPARISON,
     "SELECT zip FROM c INTERSECT SELECT id FROM typed": COMPARISON,
-    "SELECT zip FROM o UNION SELECT zip FROM c": COMPARISON,
+    "SELECT zip FROM o UNION SELECT zip FROM c": [],
     "SELECT key FROM c WHERE zip = 70 + 5": COMPARISON,
     "SELECT id FROM typed JOIN (SELECT zip AS z FROM c) s ON z = id": COMPARISON,
     "SELECT z FROM (SELECT zip AS z FROM c) s WHERE z IN (SELECT id FROM typed)": COMPARISON,
     "DELETE FROM c WHERE zip = 75": COMPARISON,
     "SELECT zip FROM o UNION ALL SELECT zip FROM c": [],
-    "SELECT key FROM c WHERE zip = '075'": [],
+    "SELECT key FROM c WHERE zip = '75.0'": [],
     "SELECT key FROM c WHERE name = 75": [],
     "SELECT key FROM c WHERE zip = 75::integer": [],
-    "SELECT key FROM c WHERE zip IN (75, '075')": [],
+    "SELECT key FROM c WHERE zip IN (75, '75.0')": [],
     "SELECT count(*) FROM o JOIN c ON c.n = o.zip": [],
     "SELECT count(*) FROM o JOIN c ON c.zip::text = o.zip::text": [],
     "SELECT count(*) FROM o WHERE zip IN (SELECT name FROM c)": [],
@@ -57,7 +59,7 @@ def con():
     with kvql.connect(":memory:", autocommit=True) as connection:
         for n in range(10, 90):
             order = {"zip": n, "qty": 3 if n == 70 else 2, "price": {50: 7, 80: 7.5}.get(n, 8), "half": 0}
-            code = f"0{n}" if n > 70 else f"00-{n}"
+            code = f"{n}.0" if n > 70 else f"00-{n}"
             connection.execute("INSERT INTO o VALUES (?, ?)", (f"k{n}", order))
             connection.execute(
                 "INSERT INTO c VALUES (?, ?)", (f"k{n}", {"zip": code, "zips": [code], "n": n, "name": f"n{n}"})
@@ -68,10 +70,24 @@ def con():
 
 
 def reasons(con, text, *parameters):
-    cursor = con.execute(text, parameters)
-    if cursor.description:
-        cursor.fetchall()
+    try:
+        cursor = con.execute(text, parameters)
+        if cursor.description:
+            cursor.fetchall()
+    except kvql.ProgrammingError as error:
+        return [(error.reason, error.sqlstate)]
     return [(notice.reason, notice.sqlstate) for notice in cursor.notices]
+
+
+def hint_of(con, text):
+    """Return the hint of a statement's error, or of its only notice."""
+    try:
+        cursor = con.execute(text)
+        cursor.fetchall()
+    except kvql.ProgrammingError as error:
+        return error.hint
+    [notice] = cursor.notices
+    return notice.hint
 
 
 @pytest.mark.long
@@ -92,7 +108,7 @@ def test_a_prepared_lookup_follows_the_data(con):
     con.execute("CREATE INDEX ON o (zip)")
     query = "SELECT qty / ? FROM o WHERE zip = ?"
     assert [reasons(con, query, 2, code) for code in (69, 70, 71)] == [[], [], []]
-    con.execute("""INSERT INTO o VALUES ('new', {"zip": "071"})""")
+    con.execute("""INSERT INTO o VALUES ('new', {"zip": "71.0"})""")
     assert reasons(con, query, 2, 71) == COMPARISON
     con.execute("DELETE FROM o WHERE key = 'new'")
     assert reasons(con, query, 2, 71) == []
@@ -103,14 +119,6 @@ def test_many_writes_get_one_notice(con):
     assert [notice.reason for notice in cursor.notices] == [Reason.STRING_COMPARED_WITH_NUMBER]
 
 
-def test_python_warns_only_about_likely_mistakes(con):
-    with warnings.catch_warnings():
-        warnings.simplefilter("error", kvql.ResultWarning)
-        con.execute("SELECT qty / 2 FROM o").fetchall()
-    with pytest.warns(kvql.ResultWarning):
-        con.execute("SELECT key FROM c WHERE zip = 75").fetchall()
-
-
 @pytest.mark.parametrize(
     ("template", "written", "results"),
     [
@@ -119,27 +127,26 @@ def test_python_warns_only_about_likely_mistakes(con):
     ],
 )
 def test_following_a_hint_removes_the_notice(con, template, written, results):
-    [notice] = con.execute(template.format(written)).notices
-    for advice, result in zip(notice.hint.split("; "), results, strict=True):
+    hint = hint_of(con, template.format(written))
+    for advice, result in zip(hint.split("; "), results, strict=True):
         cursor = con.execute(template.format(advice.partition("use ")[2].replace(" and ", " = ")))
         assert (cursor.fetchall(), cursor.notices) == ([(result,)], [])
 
 
-def test_an_ordering_says_how_to_compare_the_skipped_strings(con):
-    with pytest.warns(kvql.ResultWarning):
-        [notice] = con.execute("SELECT count(*) FROM c WHERE zip > 80").notices
-    cursor = con.execute(f"SELECT count(*) FROM c WHERE {notice.hint.partition('use ')[2]} > 80")
+def test_an_ordering_says_how_to_compare_numeric_strings(con):
+    as_number = hint_of(con, "SELECT count(*) FROM c WHERE zip > 80").split("; ")[0].partition("use ")[2]
+    cursor = con.execute(f"SELECT count(*) FROM c WHERE {as_number} > 80")
     assert (cursor.fetchall(), cursor.notices) == ([(9,)], [])
 
 
 @pytest.mark.parametrize("rows", ["key = 'k75'", "n >= 70"])
 def test_the_hint_of_a_prepared_statement_shows_its_current_parameters(con, rows):
-    for added in range(0, 24, 2):
-        [notice] = con.execute(f"SELECT zip = n + ? FROM c WHERE {rows}", [added + 100]).notices
-        assert f"TRY_CAST((n + {added + 100}) AS numeric)" in notice.hint
+    for least in range(0, 24, 2):
+        with pytest.raises(kvql.ProgrammingError) as raised:
+            con.execute(f"SELECT zip = greatest(n, ?) FROM c WHERE {rows}", [least]).fetchall()
+        assert f"TRY_CAST(greatest(n, {least}) AS numeric)" in raised.value.hint
 
 
 @pytest.mark.parametrize("operator", ["EXCEPT", "WHERE zip IN"])
 def test_a_hint_shows_the_expression_in_a_subquery(con, operator):
-    [notice] = con.execute(f"SELECT zip FROM o {operator} (SELECT lower(zip) FROM c)").notices
-    assert "TRY_CAST(lower(zip) AS numeric)" in notice.hint
+    assert "TRY_CAST(lower(zip) AS numeric)" in hint_of(con, f"SELECT zip FROM o {operator} (SELECT lower(zip) FROM c)")

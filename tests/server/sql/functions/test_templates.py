@@ -1,11 +1,10 @@
-"""A format string from another system gets a notice, whose hint gives the intended result."""
+"""A format string from another system is refused, and the hint gives the intended result."""
 
 from datetime import UTC, datetime
 
 import pytest
 
 import kvql
-from kvql.errors import ResultWarning
 
 DAY = datetime(2012, 3, 4, tzinfo=UTC)
 
@@ -22,9 +21,10 @@ def con():
     ("call", "meant"), [("to_timestamp(text", DAY), ("to_date(text", DAY), ("to_char(time", "2012-03-04")]
 )
 def test_specifiers_in_a_template(con, call, template, meant):
-    with pytest.warns(ResultWarning, match="%Y"):
-        [notice] = con.execute(f"SELECT {call}, {template}) FROM t").notices
-    assert con.execute(f"SELECT {notice.hint.rpartition('use ')[2]} FROM t").fetchall() == [(meant,)]
+    with pytest.raises(kvql.DataError, match="%Y") as raised:
+        con.execute(f"SELECT {call}, {template}) FROM t")
+    suggestion = raised.value.hint.partition(";")[0].rpartition("use ")[2]
+    assert con.execute(f"SELECT {suggestion} FROM t").fetchall() == [(meant,)]
 
 
 def test_a_repeated_statement_checks_each_template(con):
@@ -32,7 +32,7 @@ def test_a_repeated_statement_checks_each_template(con):
     for _ in range(12):
         assert con.execute(query, ["YYYY"]).notices == []
     for _ in range(12):
-        with pytest.warns(ResultWarning):
+        with pytest.raises(kvql.DataError):
             con.execute(query, ["%Y"])
 
 
@@ -47,6 +47,6 @@ def test_an_intended_percent_sign_gets_no_notice(con, call):
 
 
 def test_sqlite_has_another_fraction(con):
-    with pytest.warns(ResultWarning, match=r"%S\.%g"):
-        con.execute("SELECT strftime('%M:%f', '2012-03-04 05:06:07.089')")
+    cursor = con.execute("SELECT strftime('%M:%f', '2012-03-04 05:06:07.089')")
+    assert (cursor.fetchall(), cursor.notices) == ([("06:089000",)], [])
     assert con.execute("SELECT strftime('%M:%S.%g', '2012-03-04 05:06:07.089')").fetchall() == [("06:07.089",)]

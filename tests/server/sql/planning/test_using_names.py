@@ -1,4 +1,4 @@
-"""A column of USING wins over one of a source outside its join, but never silently."""
+"""A column of USING is ambiguous if a source outside its join declares the same name."""
 
 from __future__ import annotations
 
@@ -16,14 +16,18 @@ def con():
         yield con
 
 
-@pytest.mark.parametrize(
-    ("tail", "has_notice"),
-    [(", c WHERE c.id = 2", True), ("JOIN c ON c.id = a.id", True), ("JOIN c USING (id)", False), ("", False)],
-)
-def test_a_query_gets_a_notice(con, tail, has_notice):
+@pytest.mark.parametrize("tail", [", c WHERE c.id = 2", "JOIN c ON c.id = a.id"])
+def test_a_query_fails_until_the_name_is_qualified(con, tail):
+    with pytest.raises(kvql.Error) as raised:
+        con.execute(f"SELECT id FROM a JOIN b USING (id) {tail}")
+    assert raised.value.sqlstate == "42702"
+    assert sorted(con.execute(f"SELECT a.id FROM a JOIN b USING (id) {tail}").fetchall()) == [(1,), (2,)]
+
+
+@pytest.mark.parametrize("tail", ["JOIN c USING (id)", ""])
+def test_a_query_runs_if_all_sources_share_the_column(con, tail):
     result = con.execute(f"SELECT id FROM a JOIN b USING (id) {tail}")
-    assert sorted(result.fetchall()) == [(1,), (2,)]
-    assert any("refers to the USING column" in one.message for one in result.notices) == has_notice
+    assert (sorted(result.fetchall()), result.notices) == ([(1,), (2,)], [])
 
 
 @pytest.mark.parametrize(
@@ -42,8 +46,10 @@ def test_a_write_fails_if_its_table_has_the_name_too(con, text):
 
 
 @pytest.mark.parametrize("link", ["c.id = id", "b.id = c.id"])
-def test_a_write_runs_if_both_columns_are_equal(con, link):
-    con.execute(f"DELETE FROM c USING a JOIN b USING (id) WHERE {link} AND id = 1")
+def test_a_write_fails_even_if_both_columns_are_equal(con, link):
+    with pytest.raises(kvql.Error, match="ambiguous"):
+        con.execute(f"DELETE FROM c USING a JOIN b USING (id) WHERE {link} AND id = 1")
+    con.execute("DELETE FROM c USING a JOIN b USING (id) WHERE c.id = a.id AND a.id = 1")
     assert con.execute("SELECT id FROM c").fetchall() == [(2,)]
 
 

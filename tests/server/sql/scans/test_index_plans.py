@@ -2,6 +2,7 @@
 
 import random
 import re
+from contextlib import nullcontext
 from datetime import UTC, datetime
 from decimal import Decimal
 
@@ -176,6 +177,19 @@ OTHERS = (
 )
 
 
+def answer(connection, text, given):
+    """Return the result of a statement, or the code with which it is refused because of the documents' mixed types."""
+    may_abort = connection.transaction_state != "none" and "docs" in text
+    try:
+        with connection.transaction() if may_abort else nullcontext():
+            cursor = connection.execute(text, given)
+            return cursor.columns, repr(cursor.fetchall()) if cursor.description else None
+    except kvql.ProgrammingError as error:
+        if "numeric string" not in error.message and "contains the value" not in error.message:
+            raise
+        return error.sqlstate
+
+
 class Stores:
     """A store with indexes that prepares statements, one that does not prepare them, and one that only scans."""
 
@@ -210,8 +224,7 @@ class Stores:
                     patch.setattr("kvql_server.sql.planning.access.choose_unchecked", lambda *_: None)
                     patch.setattr("kvql_server.sql.planning.extremes.ends", lambda *_: None)
                     patch.setattr("kvql_server.sql.planning.access.index_in_order", lambda *_: None)
-                cursor = connection.execute(text, given)
-                answers.append((cursor.columns, repr(cursor.fetchall()) if cursor.description else None))
+                answers.append(answer(connection, text, given))
         assert answers[0] == answers[1] == answers[2], (text, given)
 
 

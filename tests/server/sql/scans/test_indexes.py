@@ -33,6 +33,7 @@ OF_OTHER_ROWS = re.compile("^NOTICE: .* would give a different result as a times
 OF_SKIPPED_FIELDS = re.compile("^NOTICE: no row has a field .*\n(?:HINT: .*\n)?", re.MULTILINE)
 """After OR, only the pairs that fail the first condition are asked for a field."""
 COMPARED = re.compile(r"\b([a-z]\w*(?:\.[a-z]\w*)*) *(?:[<>=^]|IN|LIKE|BETWEEN)", re.IGNORECASE)
+MISSPELT = re.compile(r"column (\S+) does not exist: no row has it")
 WRITERS = 64
 ADDRESSES = 300
 
@@ -195,7 +196,9 @@ def test_golden_scripts_answer_as_without_indexes(path: Path, tmp_path: Path) ->
     expected = blocks(tmp_path / "pairs")
     names = COMPARED.findall(script.text)
     unqualified = [name.partition(".")[2] for name in names if "." in name]
-    with forced([*names, *unqualified, "value"]):
+    # An indexed field always exists, so an index would make a misspelt name valid.
+    misspelt = {name for _, shown in expected for name in MISSPELT.findall(shown)}
+    with forced([name for name in (*names, *unqualified, "value") if name not in misspelt]):
         assert blocks(tmp_path / "indexes") == expected
 
 

@@ -139,9 +139,9 @@ def test_each_class_that_needs_no_saving_is_listed_under_its_current_name(name):
 @pytest.mark.parametrize(
     ("text", "has_notice"),
     [
-        ("SELECT key FROM docs WHERE zip = ? + 5200", True),
+        ("SELECT key FROM docs WHERE zip = ? + 5200", False),
         ("SELECT key FROM docs WHERE n = ?", False),
-        ("SELECT a.key FROM docs a JOIN docs b ON a.zip = b.n + ?", True),
+        ("SELECT a.key FROM docs a JOIN docs b ON a.zip = b.n + ?", False),
         ("SELECT (n + ?) / 100 FROM docs", True),
     ],
 )

@@ -246,11 +246,7 @@ def test_an_open_reader_keeps_its_snapshot_but_no_file(folder):
 
 @pytest.mark.parametrize(
     ("story", "field", "hint"),
-    [
-        ("SELECT 1", "aeg", "did you mean age?"),
-        ("DELETE bob", "aeg", "did you mean age?"),
-        ("DELETE bob", "version", "did you mean key.version?"),
-    ],
+    [("SELECT 1", "version", "did you mean key.version?"), ("DELETE bob", "version", "did you mean key.version?")],
 )
 @pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 def test_an_absent_field_gets_a_notice(store, story, field, hint):
@@ -259,6 +255,14 @@ def test_an_absent_field_gets_a_notice(store, story, field, hint):
     notices = store.con.execute(f"PURGE FROM main WHERE key = 'bob' AND {field} IS NULL").notices
     absent = [(one.message, one.hint) for one in notices if "field" in one.message]
     assert absent == [(f"no row has a field {field}", hint)]
+
+
+@pytest.mark.parametrize("story", ["SELECT 1", "DELETE bob"])
+def test_a_misspelt_field_is_refused_even_beside_a_key(store, story):
+    store('PUT bob {"age": 1}')
+    store(story)
+    with pytest.raises(kvql.ProgrammingError, match="did you mean age"):
+        store.con.execute("PURGE FROM main WHERE key = 'bob' AND aeg IS NULL")
 
 
 @pytest.mark.parametrize("field", ["age", "city"])

@@ -124,17 +124,17 @@ def test_renaming_a_field_to_a_similar_name_gets_no_warning(change: str) -> None
         assert not connection.execute(f"UPDATE main {change}").notices
 
 
-def test_removing_another_field_keeps_the_warning_about_a_new_one() -> None:
+def test_removing_another_field_does_not_excuse_a_misspelt_new_one() -> None:
     with kvql.connect(":memory:", autocommit=True) as connection:
         connection.execute("PUT k ?", [{"price": 1, "old": 2}])
-        with pytest.warns(kvql.ResultWarning, match="did you mean price"):
+        with pytest.raises(kvql.ProgrammingError, match="did you mean price"):
             connection.execute("UPDATE main SET pirce = old REMOVE old")
 
 
 def test_few_names_are_compared_with_those_of_new_fields(monkeypatch: pytest.MonkeyPatch) -> None:
     compared: list[str] = []
     monkeypatch.setattr(
-        "kvql_server.statements.write.updates.new_field_warnings.is_slip", lambda name, known: compared.append(known)
+        "kvql_server.statements.write.updates.new_fields.is_slip", lambda name, known: compared.append(known)
     )
     with kvql.connect(":memory:", autocommit=True) as connection:
         connection.executemany("PUT ? ?", [(f"k{n}", {f"name{n}": n for n in range(200)}) for n in range(20)])

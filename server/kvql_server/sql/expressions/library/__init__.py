@@ -10,5 +10,5 @@ its deadline. Start with ``operators``.
   are defined in ``sql.functions``.
 - ``accumulators``, ``sums`` and ``statistics`` compute aggregates.
 - ``like`` and ``match`` match LIKE patterns and regular expressions in linear time.
-- ``type_mismatch_detection``, ``date_string_comparisons`` and ``surprises`` detect results that deserve a notice.
+- ``type_mismatch_detection``, ``date_string_comparisons`` and ``surprises`` detect results that may be wrong.
 """

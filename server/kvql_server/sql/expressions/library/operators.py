@@ -25,6 +25,7 @@ from kvql.values import (
     INTEGER_MAX,
     INTEGER_MIN,
     Json,
+    Type,
     check_decimal,
     display,
     interval_of,
@@ -57,7 +58,7 @@ class Skipped:
 
     def __init__(self) -> None:
         self.types: defaultdict[Hashable, int] = defaultdict(int)
-        """The number of rows for each ``Type``, and for each ``likely_mistakes.base.Slip``."""
+        """The number of rows for each ``Type``, ``surprises.Comparison`` and ``likely_mistakes.base.Slip``."""
         self.row: object = object()
         """Identifies the last row that was counted."""
         self._type: Hashable = None
@@ -92,9 +93,18 @@ class Skipped:
         """Count a row that was skipped because of the type of ``value``. ``row`` is any object that identifies the row,
         so that the row is counted only once."""
         if row is not self.row:
-            self.row = row
-            self._type = type_of(value)
-            self.types[self._type] += 1
+            self.count(type_of(value), row)
+
+    def count(self, cause: Hashable, row: object) -> None:
+        """Count a row under a key of ``types``, so that ``retract`` can take it back."""
+        self.row = row
+        self._type = cause
+        self.types[cause] += 1
+
+    def forget(self, row: object) -> None:
+        """Stop counting a row that was only counted for its type."""
+        if row is self.row and isinstance(self._type, Type):
+            self.discard()
 
     def retract(self) -> bool:
         """Stop counting the last row until ``confirm`` is called. Return True."""
@@ -108,6 +118,13 @@ class Skipped:
         if self.types[self._type] <= 0:
             del self.types[self._type]
         return True
+
+    def may_pass(self) -> bool:
+        """Stop counting the last row, which a later condition has skipped too. Return whether to confirm it anyway.
+
+        A numeric string is no mistake if its row also has a value of an unrelated type, since it could never match."""
+        is_unrelated = isinstance(self._type, Type)
+        return self.discard() and (isinstance(self.retracted, Type) or not is_unrelated)
 
     def confirm(self, row: object) -> bool:
         """Count the retracted row again, because it passes the other conditions. Return False."""

@@ -1,20 +1,18 @@
-"""Notice when an untyped field compares a numeric string with a number, as in ``zip = 5201`` for ``'05201'``.
+"""Detect when an untyped field compares a numeric string with a number, as in ``qty = 10`` for ``'10'``.
 
-While a statement runs, its checks record what they see in ``Skipped.surprises``. Afterwards, ``notices`` turns the
-records into at most one notice. It quotes no stored value, so it doesn't depend on the order in which a plan reads
-its rows.
+If converting the string would change the result, a check counts the ``Comparison`` in ``Skipped.types``, and the
+statement fails after the last row. The error quotes no stored value, so it doesn't depend on the order in which a plan
+reads its rows.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from functools import lru_cache
-from operator import attrgetter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.errors import Reason
-from kvql.result import Notice
+from kvql.errors import Error, Reason
 from kvql.support.patterns import lazy_pattern
 from kvql.support.records import NamedTuple
 from kvql_server.sql.expressions.library import operators
@@ -33,7 +31,8 @@ OPPOSITE: Final = (0, NUMERIC_STRING, NUMBER, BOTH)
 AFTER_DIGITS: Final = ":"
 """All numeric strings sort before this one."""
 
-_NUMERIC: Final = lazy_pattern(r" *[+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})? *")
+_NUMERIC: Final = lazy_pattern(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?|[0-9]{12}")
+"""Only plain decimals count as numbers, as do the padded keys of tables. ``007`` and ``1e3`` are codes."""
 _LENGTH_MAX: Final = 64
 
 
@@ -56,6 +55,18 @@ def kinds_in(values: Sequence[Any], wanted: int = BOTH) -> int:
     return found & wanted
 
 
+def as_number(value: Any) -> Any:
+    """Convert a numeric string to its number. Return other values unchanged."""
+    return Decimal(value) if kind_of(value) == NUMERIC_STRING else value
+
+
+def numbers_in(values: Iterable[Any], kind: int) -> set[Any]:
+    """Return the values of one kind, as numbers."""
+    if kind == NUMBER:
+        return {value for value in values if type(value) in operators.NUMBERS}
+    return {Decimal(value) for value in values if isinstance(value, str) and kind_of(value)}
+
+
 def conflict(sides: Iterable[int]) -> bool:
     """Return whether one side of a comparison has a number, and another side has a numeric string."""
     before = 0
@@ -67,7 +78,7 @@ def conflict(sides: Iterable[int]) -> bool:
 
 
 class Comparison(NamedTuple):
-    """A test for equality that has an untyped operand. ``names`` leaves out the constants."""
+    """A comparison that has an untyped operand. ``names`` leaves out the constants."""
 
     names: tuple[Name, ...]
 
@@ -75,47 +86,57 @@ class Comparison(NamedTuple):
     def key(self) -> tuple[tuple[tuple[str, ...], int], ...]:
         return tuple([name.key for name in self.names])
 
-    def report(self, skipped: Skipped) -> None:
-        skipped.surprises[self] = None
+    def report(self, skipped: Skipped, row: object = None) -> None:
+        """Record that converting a numeric string would change the result. Another condition can retract the row."""
+        skipped.count(self, object() if row is None else row)
 
     def check(self, result: bool | None, skipped: Skipped, value: Any, *others: Any) -> bool | None:
         """Return ``result``, which says that ``value`` equals none of the others."""
-        opposite = OPPOSITE[kind_of(value)]
-        if opposite and opposite in map(kind_of, others):
+        if (kind := kind_of(value)) and as_number(value) in numbers_in(others, OPPOSITE[kind]):
             self.report(skipped)
         return result
 
     def check_members(self, result: bool | None, skipped: Skipped, value: Any, members: Members, column: int) -> Any:
         """Return ``result``, which says that ``value`` is not in a column of a subquery."""
-        if (kind := kind_of(value)) and members.has_kind(column, OPPOSITE[kind]):
+        kind = kind_of(value)
+        is_mixed = kind and members.has_kind(column, OPPOSITE[kind])
+        if is_mixed and as_number(value) in members.numbers(column, OPPOSITE[kind]):
             self.report(skipped)
         return result
 
+    def ordering(self, compare: Callable[..., bool | None], *, is_condition: bool) -> Callable[..., bool | None]:
+        """Add a check to a function such as ``operators.less``. In a condition, FALSE has the same effect as NULL."""
 
-ALREADY_WARNED: Final = object()
-"""Recorded by a comparison that gets a warning from ``type_mismatch_detection``, which makes the notice redundant."""
+        def checked(*arguments: Any) -> bool | None:
+            result = compare(*arguments)
+            if result is None and arguments[0] is not None:
+                *operands, skipped, row = arguments
+                if conflict(map(kind_of, operands)):
+                    converted = compare(*map(as_number, operands), Skipped(), None)
+                    if converted or (converted is False and not is_condition):
+                        skipped.forget(row)
+                        self.report(skipped, row)
+            return result
 
+        return checked
 
-def notices(skipped: Skipped, parameters: Mapping[int, Any]) -> list[Notice]:
-    """Return the notices for a statement that has read all its rows. See ``OperandPrinter`` for ``parameters``."""
-    comparisons = [record for record in skipped.surprises if type(record) is Comparison]
-    if not comparisons or ALREADY_WARNED in skipped.surprises:
-        return []
-    first = min(comparisons, key=attrgetter("key"))
-    return [_comparison_notice(*[name.text(parameters) for name in first.names])]
-
-
-@lru_cache(maxsize=128)
-def _comparison_notice(*operands: str) -> Notice:
-    names = list(dict.fromkeys(operands))
-    as_numbers = " and ".join([f"TRY_CAST({name} AS numeric)" for name in names])
-    as_strings = " and ".join([f"{name}::text" for name in names])
-    if len(operands) == 1:
-        as_strings += " and put the constant in single quotes"
-    elif len(names) == 1:
-        as_numbers += " on both sides"
-        as_strings += " on both sides"
-    message = "a numeric string was compared with a number, but strings and numbers are never equal"
-    message += f" ({' and '.join(names)})"
-    hint = f"to compare numbers, use {as_numbers}; to compare strings, use {as_strings}"
-    return Notice(message, hint, errors.DOUBT).about(reason=Reason.STRING_COMPARED_WITH_NUMBER)
+    def error(self, parameters: Mapping[int, Any]) -> Error:
+        """Return the error for the statement. See ``OperandPrinter`` for ``parameters``."""
+        operands = [name.text(parameters) for name in self.names]
+        names = list(dict.fromkeys(operands))
+        as_numbers = " and ".join([f"TRY_CAST({name} AS numeric)" for name in names])
+        as_strings = " and ".join([f"{name}::text" for name in names])
+        if len(operands) == 1:
+            as_strings += " and put the constant in single quotes"
+            as_strings += "; to match only one type, cast the constant, as in 10::integer or '10'::text"
+        elif len(names) == 1:
+            as_numbers += " on both sides"
+            as_strings += " on both sides"
+        message = "cannot compare a numeric string with a number without a cast"
+        if any("…" in name for name in names):  # an operand such as an array's item can't be printed
+            hint = "cast both sides to numeric or to text; to match only one type, cast a constant, as in '10'::text"
+        else:
+            message += f" ({' and '.join(names)})"
+            hint = f"to compare numbers, use {as_numbers}; to compare strings, use {as_strings}"
+        error = errors.error(errors.UNKNOWN_FUNCTION, message, hint=hint)
+        return error.about(reason=Reason.STRING_COMPARED_WITH_NUMBER)

@@ -1,8 +1,9 @@
 """Detect comparisons between mismatched types, such as a number and a numeric string. A comparison is *doubtful* in a
 row if converting its constant would change its result.
 
-A *twin* of a constant is the value of another type that it spells: 10 for ``'10'``, TRUE for 1. A doubtful comparison
-keeps its result, but a notice reports it. A write fails if the comparison makes it change a pair.
+A *twin* of a constant is the value of another type that it spells: 10 for ``'10'``, TRUE for 1. A statement fails if a
+numeric string has missed its number, or if dates that aren't in ISO 8601 are compared as strings. Any other doubtful
+comparison gets a notice, and only fails if it makes a write change a pair.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from kvql_server.sql.expressions.library import casts, date_string_comparisons, 
 from kvql_server.sql.expressions.library.date_string_comparisons import Dates, Spellings, is_other_date, looks_like_iso
 from kvql_server.sql.expressions.library.operand_coercion import Quoted, meanings, time_in
 from kvql_server.sql.expressions.library.ordering import group_key
+from kvql_server.sql.expressions.library.refusals import Refusal
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.library.operators import Skipped
@@ -110,18 +112,21 @@ class Site(NamedTuple):
     is_text: bool = False
     """Whether the operand is always TEXT. Then texts in ISO 8601 are meant as texts, whatever their zones are."""
     path: tuple[str | int, ...] | None = None
-    """The path of the operand, or None if slips are not reported."""
+    """The path of the operand, or None if the comparison is only checked for notices, as in a view."""
     comparison: surprises.Comparison | None = None
-    """Reports a numeric string that is compared with a number, even if it isn't the number's twin."""
+    """Reports a numeric string that is compared with the number that it spells."""
 
     def is_settled(self, skipped: Skipped, result: bool | None) -> bool:
-        """Return whether a doubt about a time would add nothing: it has its notice, and does not make a write fail."""
-        return (self, datetime) in skipped.doubts and not (self.refuses and result is not self.is_negated)
+        """Return whether a doubt about a date would add nothing: it is reported, and does not make a write fail."""
+        return (self, date) in skipped.doubts and not (self.refuses and result is not self.is_negated)
 
     def report(self, skipped: Skipped, result: bool | None, kind: type, notice: Callable[[], Notice]) -> None:
         """Report a row in which the comparison is doubtful. ``result`` is what it gives, before any negation."""
         if (self, kind) not in skipped.doubts:
-            skipped.doubts[self, kind] = None if self.is_quiet else notice()
+            found = None if self.is_quiet else notice()
+            if found is not None and kind is date and self.path is not None:
+                found = Refusal(found.message, found.hint, errors.UNKNOWN_FUNCTION)
+            skipped.doubts[self, kind] = found
         if self.refuses and result is (not self.is_negated) and skipped.refusal is None:
             message, hint = notice()[:2]
             place: Any = {"item": self.step, "part": pb.PART_STEP} if self.step else {}
@@ -140,12 +145,14 @@ def _look_inside(operand: Json, path: tuple[str | int, ...], scalars: Container[
 class Twins:
     """The constants of one comparison. Their twins are computed when the first value of another type needs them."""
 
-    __slots__ = ("_constants", "_keys", "_kinds", "_own", "_spellings", "_times", "_twins")
+    __slots__ = ("_constants", "_keys", "_kinds", "_numbers", "_own", "_spellings", "_times", "_twins")
 
     def __init__(self, *constants: Any) -> None:
         self._constants = constants
         self._keys: set[Hashable] | None = None
         self._kinds: int | None = None
+        self._numbers: dict[int, set[Any]] | None = None
+        """The constants of each kind, as numbers."""
         self._own: set[type] | None = None
         """The types of values that are like all the constants."""
         self._twins: dict[Hashable, Any] | None = None
@@ -165,13 +172,28 @@ class Twins:
             self._kinds = found
         return self._kinds
 
+    @property
+    def constants(self) -> Sequence[Any]:
+        return self._constants
+
+    def _needs_conversion(self, value: Any) -> bool:
+        """Return whether a numeric string spells one of the constants, or the reverse."""
+        opposite = surprises.OPPOSITE[surprises.kind_of(value)]
+        if not opposite & self.kinds():
+            return False
+        if self._numbers is None:
+            self._numbers = {}
+        if opposite not in self._numbers:
+            self._numbers[opposite] = surprises.numbers_in(self._constants, opposite)
+        return surprises.as_number(value) in self._numbers[opposite]
+
     def check_kind(self, result: bool | None, value: Any, check: surprises.Comparison, skipped: Skipped) -> bool | None:
-        """Return ``result``. Report a numeric string that has missed numbers, or the reverse."""
-        if not result and (kind := surprises.kind_of(value)) and surprises.OPPOSITE[kind] & self.kinds():
+        """Return ``result``. Report a numeric string that has missed its number, or the reverse."""
+        if not result and self._needs_conversion(value):
             check.report(skipped)
         return result
 
-    def unequal(self, result: bool | None, value: Any, site: Site, skipped: Skipped) -> bool | None:
+    def unequal(self, result: bool | None, value: Any, site: Site, skipped: Skipped, row: object) -> bool | None:
         """Return ``result``, which says whether ``value`` equals a constant. Report it if it only equals a twin."""
         if result or value is None:
             return result
@@ -187,29 +209,30 @@ class Twins:
         if type(value) not in self._own and type(value) in _CLASSES:
             if self._twins is None:
                 self._twins = {group_key(twin): one for one in self._constants for twin in twins_of(one)}
-            if (constant := self._twins.get(group_key(value))) is not None:
+            constant = self._twins.get(group_key(value))
+            # ``Site.report`` only refuses such a write if its whole condition chooses the pair.
+            changes_pair = constant is not None and site.refuses and result is (not site.is_negated)
+            if site.comparison is not None and not changes_pair and self._needs_conversion(value):
+                site.comparison.report(skipped, row)
+            elif constant is not None:
                 site.report(skipped, result, _CLASSES[type(value)], lambda: _of_types(site.name, value, constant))
-                if type(value) is not bool and type(constant) is not bool:
-                    skipped.surprises[surprises.ALREADY_WARNED] = None
-            elif site.comparison is not None:
-                self.check_kind(result, value, site.comparison, skipped)
         return result
 
-    def unequal_times(self, result: bool | None, value: Any, site: Site, skipped: Skipped) -> bool | None:
+    def unequal_times(self, result: bool | None, value: Any, site: Site, skipped: Skipped, row: object) -> bool | None:
         """Do as ``unequal``, and also report a text that is the same time as a constant."""
         if result or type(value) is not str:
-            return self.unequal(result, value, site, skipped)
+            return self.unequal(result, value, site, skipped, row)
         if self._spellings is None:
             self._spellings = Spellings(self._constants)
         if not (self._spellings.are_iso and looks_like_iso(value)):
             if not site.is_settled(skipped, result) and (other := self._spellings.equal_to(value)):
-                site.report(skipped, result, datetime, lambda: date_string_comparisons.notice(site.name, value, other))
+                site.report(skipped, result, date, lambda: date_string_comparisons.notice(site.name, value, other))
         elif not site.is_text and (time := time_of(value)) is not None:
             if self._times is None:
                 self._times = {time_of(one): one for one in self._constants}
             if (constant := self._times.get(time)) is not None:
                 site.report(skipped, result, datetime, lambda: _of_times(site.name, value, constant))
-        return result if site.is_text else self.unequal(result, value, site, skipped)
+        return result if site.is_text else self.unequal(result, value, site, skipped, row)
 
     def beside(self, value: Any, site: Site, skipped: Skipped) -> Any:
         """Return ``value``, an alternative to the constants. Report it if a text among them spells its type."""
@@ -245,7 +268,7 @@ class TimeBounds:
             return result
         if not (self._spellings.are_iso and looks_like_iso(value)):
             if not site.is_settled(skipped, result) and (other := self._spellings.misordered(value, tests, result)):
-                site.report(skipped, result, datetime, lambda: date_string_comparisons.notice(site.name, value, other))
+                site.report(skipped, result, date, lambda: date_string_comparisons.notice(site.name, value, other))
             return result
         if site.is_text:
             return result
@@ -286,8 +309,8 @@ class Computed:
         return Computed(self._site._replace(is_negated=True), self._names, self._tests, self._paths)
 
     def _report(self, skipped: Skipped, result: bool | None, value: str, other: str, at: int) -> None:
-        name, date = (self._names[0], value) if is_other_date(value) else (self._names[at], other)
-        self._site.report(skipped, result, datetime, lambda: date_string_comparisons.notice(name, date))
+        name, text = (self._names[0], value) if is_other_date(value) else (self._names[at], other)
+        self._site.report(skipped, result, date, lambda: date_string_comparisons.notice(name, text))
 
     def ordered(self, result: bool | None, skipped: Skipped, value: Any, *others: Any) -> bool | None:
         """Return ``result``, and report it if it may be another for times."""

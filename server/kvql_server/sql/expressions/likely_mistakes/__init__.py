@@ -1,8 +1,8 @@
 """Report *slips*: statements on documents that are valid, but probably do not do what the user meant.
 
-A slip keeps its result, and never fails. It gets a notice that counts the documents. The hint is the whole statement
-that was probably meant. Start with ``base``, which has what all slips share. Each kind has one module, with its rule,
-its message and its correction:
+A slip with a ``sqlstate`` makes its statement fail after the last row, and any other gets a notice. The hint has the
+whole statement that was probably meant. Start with ``base``, which has what all slips share. Each kind has one module,
+with its rule, its message and its correction:
 
 - ``replaced``: a document is replaced by a scalar or NULL.
 - ``absent``: an absent field makes SET store null.
@@ -14,7 +14,7 @@ its message and its correction:
 
 Take ``DELETE FROM users WHERE tags <> 'admin'``. The comparison meets ``["admin"]``, and counts a ``Compared`` in
 ``Skipped.types``. Each fast path leaves a row that counts there to the code for single rows, so all give the same
-notice. After the last row, ``reporting`` gets the statement's syntax tree from ``decompiler.statements``, lets each
+error. After the last row, ``reporting`` gets the statement's syntax tree from ``decompiler.statements``, lets each
 slip mend it, and prints it.
 
 Most statements never import this package: their callers first make a cheap test.

@@ -1,19 +1,18 @@
-"""Warn when an array is used where its items were meant, as in ``items.qty`` or ``items[*].qty > 3``.
+"""Detect when an array is used where its items were meant, as in ``items.qty`` or ``items[*].qty > 3``.
 
 MongoDB goes through arrays by itself. Here a path needs ``[*]``, and a comparison needs ANY.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql import ast
+from kvql import ast, errors
+from kvql.language.names import short
 from kvql.node import Node
 from kvql.values import Json
 from kvql_server.sql.expressions.code_fragments import Item
-from kvql_server.sql.expressions.fields import EACH, FieldPath
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.likely_mistakes.base import (
     Names,
@@ -25,6 +24,7 @@ from kvql_server.sql.expressions.likely_mistakes.base import (
     name_of,
     path_of,
 )
+from kvql_server.sql.expressions.misspelt_fields import in_brackets
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
@@ -41,11 +41,16 @@ def _for_items(array: ast.Expression, operator: str, scalar: ast.Expression) -> 
 class Unopened(Slip):
     """A path asks an array for a field that its items have."""
 
+    sqlstate = errors.UNKNOWN_COLUMN
+
     path: Path
     meant: Path
 
     def message(self, count: int) -> str:
         return f"{name_of(self.path)} matches nothing, because the path passes through an array without [*]"
+
+    def explicit_spelling(self) -> str:
+        return f"to read the path as it is, use {short(in_brackets(self.path))}"
 
     def advice(self) -> str:
         return f"use {name_of(self.meant)} to get an array of the values, or unnest it in FROM to get one row for each"
@@ -79,19 +84,17 @@ class Unopened(Slip):
         return array
 
 
-def of_missing(paths: Iterable[FieldPath]) -> Iterator[Unopened]:
-    """Yield the slips among the fields that no row has."""
-    for path in paths:
-        if path.in_items and path.in_items[0] != EACH:
-            yield Unopened(path.steps, path.in_items)
-
-
 @dataclass(frozen=True)
 class Ordered(Slip):
     """A path with ``[*]`` is an operand of ``<`` or its relatives."""
 
+    sqlstate = errors.UNKNOWN_FUNCTION
+
     def message(self, count: int) -> str:
         return f"in {counted(count)}, a path with [*] returns an array, which is compared with a single value"
+
+    def explicit_spelling(self) -> str:
+        return "to compare the whole array, cast it to text"
 
     def advice(self) -> str:
         return "to compare its items, use ANY or ALL, as in 3 < ANY (items[*].qty)"

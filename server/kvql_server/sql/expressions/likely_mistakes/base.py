@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias
 
 from kvql import ast
 from kvql.language.names import RESERVED, VALUE, exact, part, short
@@ -22,6 +22,9 @@ Path: TypeAlias = tuple[str | int, ...]
 class Slip(ABC):
     """A slip at one place of a statement. It is the key under which its documents are counted."""
 
+    sqlstate: ClassVar[str | None] = None
+    """The code of the error with which the statement is refused. If it is None, the slip only gets a notice."""
+
     @property
     def subject(self) -> Hashable:
         """Slips with the same subject share a notice. The most frequent one gives its words and its correction."""
@@ -33,6 +36,10 @@ class Slip(ABC):
     @abstractmethod
     def advice(self) -> str:
         """Return the hint for a statement that cannot be mended, for example because the slip is inside a view."""
+
+    def explicit_spelling(self) -> str:
+        """Return the end of an error's hint, which says how to get the result of the statement as it was written."""
+        return ""
 
     @abstractmethod
     def mended(self, node: Node, names: Names) -> Node:

@@ -1,4 +1,4 @@
-"""Warn when an array or object is compared with a scalar that it contains, as in ``tags = 'admin'``.
+"""Detect when an array or object is compared with a scalar that it contains, as in ``tags = 'admin'``.
 
 If it does not contain the scalar, the statement that was meant has the same result. So a field with values of several
 types causes no notice.
@@ -11,18 +11,17 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql import ast
+from kvql import ast, errors
 from kvql.language.names import VALUE
 from kvql.node import Node, changed
 from kvql.values import Json
 from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.comparands import path_to
-from kvql_server.sql.expressions.fields import EACH, EACH_MEMBER
+from kvql_server.sql.expressions.fields import EACH, EACH_MEMBER, steps_in
 from kvql_server.sql.expressions.library.arrays import items_of
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import group_key, json_python
 from kvql_server.sql.expressions.likely_mistakes.base import Names, Path, Slip, checked, counted, extended, name_of
-from kvql_server.sql.expressions.likely_mistakes.literal import steps_in
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
@@ -35,6 +34,8 @@ _EQUALITIES: Final = {"=": False, "<>": True, "IS NOT DISTINCT FROM": False, "IS
 
 @dataclass(frozen=True)
 class Compared(Slip):
+    sqlstate = errors.UNKNOWN_FUNCTION
+
     path: Path
     inside: Path
     """The place of the scalar in the operand. It is empty if the scalar is the name of a member."""
@@ -47,6 +48,9 @@ class Compared(Slip):
         kind = "an array" if self.inside[:1] == (EACH,) else "an object"
         found = f"in {counted(count)}, {name_of(self.path)} is {kind}"
         return f"{found} that contains the value you compared it with, but is not equal to that value"
+
+    def explicit_spelling(self) -> str:
+        return "to compare whole values, cast the single value, as in 'admin'::text, or cast both fields to text"
 
     def advice(self) -> str:
         return "to search an array, use x IN path, without parentheses; for an object, compare one of its fields"

@@ -1,24 +1,30 @@
-"""Warn when a field called ``key`` or ``value`` is renamed by its bare name, as in ``SET name = key REMOVE value.key``.
+"""Detect a field called ``key`` or ``value`` that is renamed by its bare name.
 
-That name means the pair's key or value, so the field is lost. Without the REMOVE, the pair's may well be meant.
+In ``SET name = key REMOVE value.key``, that name means the pair's key or value, so the field is lost. Without the
+REMOVE, the pair's may well be meant.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from kvql import ast
-from kvql.language.names import VALUE
+from kvql import ast, errors
+from kvql.language.names import KEY, VALUE
 from kvql.node import Node
 from kvql_server.sql.expressions.likely_mistakes.base import Names, Slip, counted, path_of
 
 
 @dataclass(frozen=True)
 class Hidden(Slip):
+    sqlstate = errors.AMBIGUOUS_COLUMN
+
     name: str
 
     def message(self, count: int) -> str:
         return f"{self.name} refers to the pair's {self.name}, not to the field being removed from {counted(count)}"
+
+    def explicit_spelling(self) -> str:
+        return f"for the pair's {self.name}, use {self.name}::{'text' if self.name == KEY else 'jsonb'}"
 
     def advice(self) -> str:
         return f"to refer to the field, use {VALUE}.{self.name}"

@@ -1,4 +1,4 @@
-"""Warn when a dotted path or a ``*`` is taken literally and matches nothing, as in ``value - 'o.x'`` or
+"""Detect when a dotted path or a ``*`` is taken literally and matches nothing, as in ``value - 'o.x'`` or
 ``LIKE 'user:*'``.
 
 It is a slip only if the path or the wildcard would have matched.
@@ -6,13 +6,12 @@ It is a slip only if the path or the wildcard would have matched.
 
 from __future__ import annotations
 
-import re
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable
 from copy import deepcopy
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql import ast
+from kvql import ast, errors
 from kvql.language.names import KEY, VALUE, exact
 from kvql.node import Node, changed
 from kvql.values import Json
@@ -29,6 +28,7 @@ from kvql_server.sql.expressions.fields import (
     json_array,
     reach,
     resembles_path,
+    steps_in,
     with_member,
 )
 from kvql_server.sql.expressions.library.arrays import items_of, texts_in
@@ -40,23 +40,16 @@ from kvql_server.sql.expressions.runtime import compiled_like
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
 
-_STEP: Final = re.compile(r"\[(\*?|-?[0-9]{1,9})\]|([^.\[\]]+)")
-_INDEX: Final = re.compile(r"-?[0-9]{1,9}")
 _PAIRS_MAX: Final = 10_000
 """About how many pairs are searched for the matches of a wildcard."""
 
 # ── paths ─────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def steps_in(text: str) -> Path:
-    """Read a path as jq, JSONPath or MongoDB spell it."""
-    words = [name or index or "*" for index, name in _STEP.findall(text.removeprefix("$"))]
-    steps = [int(word) if _INDEX.fullmatch(word) else word for word in words]
-    return tuple([EACH if step == "*" else step for step in steps])
-
-
 @dataclass(frozen=True)
 class Dotted(Slip):
+    sqlstate = errors.UNKNOWN_COLUMN
+
     text: str
 
     def message(self, count: int) -> str:
@@ -66,6 +59,9 @@ class Dotted(Slip):
             if count
             else f"{start}, and no document has that field"
         )
+
+    def explicit_spelling(self) -> str:
+        return f"for a name with dots, use {shorten(self.text)}::text, as in value[{shorten(self.text)}::text]"
 
     def advice(self) -> str:
         return f"remove the quotes from the path: {name_of(steps_in(self.text))}"
@@ -172,15 +168,6 @@ def check_member(skipped: Skipped, holder: Any, name: str) -> None:
             found = [inner for one in found if (inner := reach(one, step)) is not MISSING]
     if found:
         skipped.types[Dotted(name)] += 1
-
-
-def of_missing(paths: Iterable[FieldPath]) -> Iterator[Dotted]:
-    """Yield the slips among the fields that no row has."""
-    for path in paths:
-        for depth, names in path.names.items():
-            name = path.steps[depth]
-            if isinstance(name, str) and (steps := steps_in(name)) and steps[0] != name and steps[0] in names:
-                yield Dotted(name)
 
 
 # ── patterns ──────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -1,4 +1,4 @@
-"""Warn when zero-based and one-based positions are mixed, as in ``t[array_position(t, 'b')]`` or ``t[1:]``.
+"""Detect when zero-based and one-based positions are mixed, as in ``t[array_position(t, 'b')]`` or ``t[1:]``.
 
 The subscripts of JSON arrays count from 0. Slices, ``array_position``, ``generate_subscripts`` and WITH ORDINALITY come
 from SQL, and count from 1.
@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql import ast
+from kvql import ast, errors
 from kvql.node import Node as Syntax
 from kvql.values import Type
 from kvql_server.sql.expressions.code_fragments import Item
@@ -33,11 +33,16 @@ _POSITION: Final = "array_position"
 class FromOne(Slip):
     """``name`` is that of the function or column which gives the position."""
 
+    sqlstate = errors.INVALID
+
     name: str
 
     def message(self, count: int) -> str:
         where = counted(count, "document" if self.name == _POSITION else "row")
         return f"{self.name} counts from 1, but is used as a zero-based index in {where}"
+
+    def explicit_spelling(self) -> str:
+        return "to use the position as it is, cast it to integer"
 
     def advice(self) -> str:
         return "use index_of, which counts from 0" if self.name == _POSITION else f"use {self.name} - 1"
@@ -63,11 +68,16 @@ class FromOne(Slip):
 
 @dataclass(frozen=True)
 class Sliced(Slip):
+    sqlstate = errors.INVALID
+
     path: Path
 
     def message(self, count: int) -> str:
         rule = "slices count from 1, but subscripts count from 0"
         return f"{rule}; this affects the slice of {name_of(self.path)} in {counted(count)}"
+
+    def explicit_spelling(self) -> str:
+        return "to count from 1, cast the bounds, as in [1::integer:2::integer]"
 
     def advice(self) -> str:
         return "use slice(array, from, to), which counts from 0"
@@ -104,7 +114,7 @@ def watch_slice(builder: Builder, node: Node, operands: list[Item]) -> list[Item
     array, start, end = operands
     bounds = node.children[1:]
     if not _may_be_json_array(array) or any(
-        one.counts_from_one for bound in bounds for one in (bound, *bound.children)
+        one.counts_from_one or bound.is_cast for bound in bounds for one in (bound, *bound.children)
     ):
         return operands
     is_open = bounds[0].is_open_start

@@ -1,4 +1,4 @@
-"""Turn the likely mistakes (*slips*) that were counted for a statement into notices."""
+"""Turn the likely mistakes (*slips*) that were counted for a statement into errors and notices."""
 
 from __future__ import annotations
 
@@ -15,8 +15,6 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions.constants import Constants
 from kvql_server.sql.expressions.decompiler.statements import statement_of
-from kvql_server.sql.expressions.fields import FieldPath
-from kvql_server.sql.expressions.likely_mistakes import arrays, literal
 from kvql_server.sql.expressions.likely_mistakes.base import Names, Slip
 from kvql_server.sql.expressions.to_syntax_tree import chained
 
@@ -27,15 +25,33 @@ NOTICES_MAX: Final = 20
 _HINT_MAX: Final = 8_000
 
 
-def of_builder(builder: Builder, missing: Sequence[FieldPath]) -> list[Notice]:
-    """Return the notices after the last row. ``missing`` are the fields that no row has had."""
-    if not builder.reports_slips:
-        return []
-    counts: dict[Slip, int] = dict.fromkeys([*literal.of_missing(missing), *arrays.of_missing(missing)], 0)
-    counts |= builder.slips
-    counts |= {slip: count for slip, count in builder.skipped.types.items() if isinstance(slip, Slip)}
+def of_builder(builder: Builder) -> list[Notice]:
+    """Return the notices after the last row."""
+    return of_request(counted_slips(builder), _request_of(builder), builder.constants) if builder.reports_slips else []
+
+
+def counted_slips(builder: Builder) -> dict[Slip, int]:
+    return builder.slips | {slip: count for slip, count in builder.skipped.types.items() if isinstance(slip, Slip)}
+
+
+def _request_of(builder: Builder) -> pb.Request | None:
     call = builder.call
-    return of_request(counts, None if call is None else sql_context(call).sent or call.statement, builder.constants)
+    return None if call is None else sql_context(call).sent or call.statement
+
+
+def refusal(builder: Builder, counts: Mapping[Slip, int]) -> Error | None:
+    """Return the error for the first slip that makes a statement fail, or None if there is no such slip."""
+    if not any(slip.sqlstate for slip in counts):
+        return None
+    request = _request_of(builder)
+    statement = None if request is None else statement_of(request, builder.constants)
+    for slip, notice in _explained(counts, statement):
+        if slip.sqlstate is None:
+            continue
+        advice = notice.hint if notice.suggestion is None else f"you may have meant {notice.suggestion}"
+        error = errors.error(slip.sqlstate, notice.message, hint=f"{advice}; {slip.explicit_spelling()}")
+        return error.about(suggestion=notice.suggestion)
+    return None
 
 
 def of_request(
@@ -49,6 +65,10 @@ def of_request(
 
 def of_statement(counts: Mapping[Slip, int], statement: ast.Statement | None) -> list[Notice]:
     """Return a notice for each subject. All have the same hint, in which all slips are mended."""
+    return [notice for _, notice in _explained(counts, statement)]
+
+
+def _explained(counts: Mapping[Slip, int], statement: ast.Statement | None) -> list[tuple[Slip, Notice]]:
     totals: dict[Slip, int] = {}
     chosen: dict[Hashable, Slip] = {}
     # the order in which the rows were read must not matter
@@ -64,12 +84,8 @@ def of_statement(counts: Mapping[Slip, int], statement: ast.Statement | None) ->
             hints = _hints(statement, slips, names)
         except (Error, RecursionError):  # a slip never fails, however deep its statement is
             hints = {}
-    return [
-        Notice(slip.message(totals[slip]), hints.get(slip) or slip.advice(), errors.SLIP).about(
-            suggestion=hints.get(slip)
-        )
-        for slip in slips
-    ]
+    notices = [Notice(slip.message(totals[slip]), hints.get(slip) or slip.advice(), errors.SLIP) for slip in slips]
+    return [(slip, notice.about(suggestion=hints.get(slip))) for slip, notice in zip(slips, notices, strict=True)]
 
 
 def _hints(statement: ast.Statement, slips: Sequence[Slip], names: Names) -> dict[Slip, str]:

@@ -165,6 +165,7 @@ async def transform(schema: Schema, scope: Scope, using: pb.Expression, field: F
     """Return the function that computes the member for a field from the key and the entry of a row."""
     builder = Builder.of(schema.call, scope, schema.transaction.time, is_checked=True, places=False)
     builder.clause = "transform expressions"
+    builder.tolerates_mistakes = True  # it may be the formula of a generated column
     item = await aside(schema.call.work, costs([using]), lambda: builder.for_field(builder.program(using), field))
     compute = builder.compiled(item.code)
     return lambda key, entry: assigned(field, compute(key, entry), builder.rules)

@@ -116,7 +116,7 @@ async def _insert_all(
             await _check_separately(transaction, call, namespace, record, list(keys))
         updated += len(olds) - olds.count(None)
     result = applier.result()
-    result.notices = await conflicts.notices(updated)
+    await conflicts.check_names(updated)
     return result
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any, Final
 
 from kvql import errors
-from kvql.result import Notice
 from kvql_server.catalog.records import Index, Namespace
 from kvql_server.engines.base import Put
 from kvql_server.request import lock_modes
@@ -77,7 +76,8 @@ class Conflicts:
         assigned = {target.path[:1] for target in self.updates.targets}
         sets_key = any(path in assigned for index in record.indexes if index.unique for path in index.paths)
         self.lock_mode = lock_modes.FOR_UPDATE if sets_key else lock_modes.FOR_NO_KEY_UPDATE
-        self._names = WrongNames(transaction, call, namespace, builder)
+        may_add_fields = bool(self.updates.new_fields.missing)
+        self._names = WrongNames(transaction, call, namespace, builder, may_add_fields=may_add_fields)
 
     def exists(self, key: str, value: Any, number: int) -> errors.Error:
         if not self.record.keyed or (primary := self.record.primary_key) is None:
@@ -107,12 +107,11 @@ class Conflicts:
         value, expires_at = self.updates.apply(key, entry, values)
         return Put(self._table, key, value, expires_at, self.updates.facts([values])[0])
 
-    async def notices(self, updated: int) -> list[Notice]:
-        """Return the notices about the new fields of DO UPDATE. Raise 42703 if its expressions changed pairs and
-        depend on a field that no pair has."""
+    async def check_names(self, updated: int) -> None:
+        """Raise 42703 if DO UPDATE has changed pairs, and depends on an absent field or adds a misspelt one."""
         if self.updates is None or self.plan is None:
-            return []
+            return
         # An INSERT names its keys, so its expressions may use fields that no pair has yet. With ``EMPTY``, the check
         # for misspelt names allows such fields.
         await self._names.check(self.plan.programs, updated, EMPTY)
-        return self.updates.new_fields.notices()
+        await self._names.check_new_fields(self.updates.new_fields)

@@ -44,7 +44,7 @@ from kvql_server.sql.planning.writes import Assignment
 from kvql_server.statements.constraints import defaults
 from kvql_server.statements.constraints.declared import default_of, dump_row, unchanged
 from kvql_server.statements.write.pair_validation import Admission, stored
-from kvql_server.statements.write.updates.new_field_warnings import NewFields
+from kvql_server.statements.write.updates.new_fields import NewFields
 from kvql_server.statements.write.updates.time_format_notices import MAY_HOLD_TIME, changed_forms
 from kvql_server.transaction import Transaction
 
@@ -115,7 +115,7 @@ class Assignments:
         if any(one.is_edit for one in self.targets):
             from kvql_server.statements.write.updates import document_edits
 
-            self._editor = document_edits.Editor(self.targets, builder.skipped)
+            self._editor = document_edits.Editor(self.targets)
             builder.constants.is_reusable = False  # a prepared statement would not see the editor's notices
         self._check_once(self.targets[-1].step)
         self._sets_declared = all(one.field is not None and not one.rest for one in self.targets)
@@ -277,7 +277,7 @@ class Assignments:
 
     def _edit_all(self, entries: Sequence[Entry], rows: Sequence[Sequence[Any]]) -> Assigned | None:
         """Do the work of ``apply_all`` for a clause with FOR or REMOVE."""
-        if self._admission.complete is not None or self.new_fields.notices():  # a later pair may have the field
+        if self._admission.complete is not None or self.new_fields.suspects():  # a later pair may have the field
             return None
         from kvql_server.statements.write.updates.bulk_json_set import with_items
 

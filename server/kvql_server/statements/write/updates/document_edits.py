@@ -26,11 +26,10 @@ from kvql_server.sql.expressions.fields import (
     with_member,
 )
 from kvql_server.sql.expressions.library.json_concatenation_guard import Glued, unglued
-from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.wildcards import added_size, note_skipped
+from kvql_server.sql.expressions.wildcards import added_size
 from kvql_server.sql.planning.assignment_targets import Path, Target, from_one, position
-from kvql_server.statements.write.updates.new_field_warnings import NewFields
+from kvql_server.statements.write.updates.new_fields import NewFields
 
 Place: TypeAlias = tuple[Any, Path]
 """A member or item that exists: the object or array that contains it, and its whole path, without negative indexes."""
@@ -43,11 +42,10 @@ _COMPARED_MAX: Final = 32
 class Editor:
     """Edits one document after another: ``begin``, then ``assign`` for each target, and then ``finish``."""
 
-    def __init__(self, targets: Sequence[Target], skipped: Skipped) -> None:
+    def __init__(self, targets: Sequence[Target]) -> None:
         _check_apart(targets)
         self._targets = [(at, target) for at, target in enumerate(targets) if target.is_edit]
         self._removals = [target for target in targets if target.removes]
-        self._skipped = skipped
         self._edits: dict[Target, list[Edit]] = {}
         self._may_meet = len(targets) > _COMPARED_MAX or any(_may_meet(*two) for two in combinations(targets, 2))
         self.is_plain = not self._may_meet and all(map(_has_only_names, targets))
@@ -59,7 +57,7 @@ class Editor:
         if new_fields.missing:
             new_fields.look(document)
         for at, target in self._targets:
-            self._edits[target] = _find(document, target, values[at], self._skipped)
+            self._edits[target] = _find(document, target, values[at])
         return document if any(self._edits.values()) else None
 
     def assign(self, target: Target, key: str, old: Any) -> Path:
@@ -78,8 +76,8 @@ class Editor:
             _remove([edit for target in self._removals for edit in self._edits[target]])
 
 
-def _places(value: Any, start: Path, steps: Path, skipped: Skipped, pattern: Path = ()) -> list[Place]:
-    """Return the places at ``steps`` inside a value, whose own path is ``start``. That is written as ``pattern``."""
+def _places(value: Any, start: Path, steps: Path) -> list[Place]:
+    """Return the places at ``steps`` inside a value, whose own path is ``start``."""
     places: list[Place] = [(None, start)]
     for depth, step in enumerate(steps):
         inner: list[Place] = []
@@ -92,13 +90,11 @@ def _places(value: Any, start: Path, steps: Path, skipped: Skipped, pattern: Pat
                 inner += [(one, (*path, name)) for name in one]
             elif step == EACH and type(one) is list:
                 inner += [(one, (*path, at)) for at in range(len(one))]
-            elif one is not None:
-                note_skipped(skipped, pattern + steps[:depth], step)
         places = inner
     return places
 
 
-def _find(document: Any, target: Target, new: Any, skipped: Skipped) -> list[Edit]:
+def _find(document: Any, target: Target, new: Any) -> list[Edit]:
     """Return the edits that a target makes in a document. ``new`` is its value from ``Assignments.projection``."""
     path = target.path
     if target.rest:
@@ -110,10 +106,10 @@ def _find(document: Any, target: Target, new: Any, skipped: Skipped) -> list[Edi
             path += (written if isinstance(written, int) and written in WILD_STEPS else read(step),)
     if target.in_item is None:
         existing, further = _split(path, target)
-        return [(*place, further, new) for place in _places(document, (), existing, skipped)]
+        return [(*place, further, new) for place in _places(document, (), existing)]
     if not new:
         return []
-    items = _places(document, (), path, skipped)
+    items = _places(document, (), path)
     existing, further = _split(target.in_item, target)
     edits: list[Edit] = []
     for at, item, value in new:
@@ -124,7 +120,7 @@ def _find(document: Any, target: Target, new: Any, skipped: Skipped) -> list[Edi
         if own != item:
             raise _other_array(path)
         if existing:
-            edits += [(*place, further, value) for place in _places(own, start, existing, skipped, path)]
+            edits += [(*place, further, value) for place in _places(own, start, existing)]
         else:
             edits.append((holder, start, further, value))
     return edits

@@ -167,8 +167,13 @@ class Change:
         """Change the pairs. Raise 42703 if the statement depends on a field that no pair has."""
         if some is not None and some.pairs:  # an earlier commit of the same statement has checked the names
             await some.write(self)
+            expressions.refuse_mistakes(self.builder)
             return
-        names = PlannedNames(self.planner, self.plan, is_alone=self._is_alone, earlier=earlier)
+        new_fields = None if self.assignments is None else self.assignments.new_fields
+        may_add_fields = new_fields is not None and bool(new_fields.missing)
+        names = PlannedNames(
+            self.planner, self.plan, is_alone=self._is_alone, earlier=earlier, may_add_fields=may_add_fields
+        )
         try:
             await (self.write() if some is None else some.write(self))
         except Error as e:
@@ -182,6 +187,11 @@ class Change:
             await names.check_target(count)
         if count:
             await names.check_others(self.command)
+        if some is None or count or some.is_last:
+            await names.check_spelling(count)
+        if new_fields is not None:
+            await names.check_new_fields(new_fields)
+        expressions.refuse_mistakes(self.builder)
 
     async def check_names(self, matches: int, earlier: Earlier) -> None:
         """Raise 42703 if the rows that ``found`` has yielded depend on a field that no pair has or had."""
@@ -189,6 +199,8 @@ class Change:
         if self.plan.path.keys is None:  # a statement that names its keys cannot reach others by mistake
             await names.check_target(matches)
         await names.check_others(self.command)
+        await names.check_spelling(matches)
+        expressions.refuse_mistakes(self.builder)
 
 
 def _class_for(command: batches.Command) -> type[Change]:
@@ -235,6 +247,4 @@ async def change(
     result.notices = expressions.notices(made.builder)
     result.notices += batches.alias_notices(call, command)
     await correct_hints(transaction, call, made.namespace, result.notices)
-    if made.assignments is not None and made.assignments.new_fields.missing:
-        result.notices += made.assignments.new_fields.notices()
     return result

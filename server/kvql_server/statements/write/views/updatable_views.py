@@ -58,6 +58,7 @@ async def write(transaction: Transaction, call: Call) -> Result:
         if transaction.read_only and is_run and not is_temporary(command_of(request).namespace):
             raise errors.error(errors.READ_ONLY, "cannot write in a read-only transaction")
         own = call.nested(request)
+        sql_context(own).contains_view = kind != "insert"
         keys: list[str] | None = [] if checks.delete_rows.returning else None
         statement: Statement = partial(update_delete.change, written_keys=keys)
         if kind == "insert":
@@ -160,6 +161,7 @@ async def _check(transaction: Transaction, call: Call, checks: pb.Request, keys:
             pb.SelectCommand(namespace=command.namespace, alias=TARGET, projections=conditions, where=where)
         )
         own = call.nested(request)
+        sql_context(own).contains_view = True
         sql_context(own).records_reads = False  # a check changes nothing that is written
         sql_context(own).written = None  # the query must see the writes
         result = await sequences.whole(await select.select(transaction, own), own)

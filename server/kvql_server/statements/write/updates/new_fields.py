@@ -1,8 +1,10 @@
-"""Warn the user if an UPDATE adds a field whose name is probably misspelt, as in ``SET pirce = 5``.
+"""Find the fields of an UPDATE whose names may be misspelt, as in ``SET pirce = 5``.
 
-``SET`` may add fields, so this is no error. The user gets a notice if none of the updated pairs had the field, and one
-of them has a field with almost the same name. The pairs are decoded anyway, so the check costs less than a microsecond
-for each of them, and nothing after the first pair with the field.
+``SET`` may add fields, so a new name is only suspect if none of the updated pairs had the field, and one of them has a
+field with almost the same name. ``wrong_names`` then refuses the statement, unless another pair has the field.
+
+The pairs are decoded anyway, so the check costs less than a microsecond for each of them, and nothing after the first
+pair with the field.
 """
 
 from __future__ import annotations
@@ -11,21 +13,14 @@ from collections.abc import Container, Sequence
 from itertools import islice
 from typing import Any, Final
 
-from kvql.language.names import is_slip, short
-from kvql.result import Notice, WarningNotice
-from kvql_server.sql.expressions.fields import (
-    MISSING,
-    WILD_STEPS,
-    reach,
-    shown,
-    spread,
-    through_arrays,
-    with_dotted_name,
-)
+from kvql.language.names import is_slip
+from kvql_server.sql.expressions.fields import MISSING, WILD_STEPS, reach, spread, through_arrays, with_dotted_name
 from kvql_server.sql.planning.assignment_targets import Path, Target
 
 _NAMES_MAX: Final = 1_000
 """The number of names that are compared with the new ones. This takes a millisecond."""
+_LENGTH_MIN: Final = 3
+"""Shorter names are too often similar by chance, as ``id`` is to ``ids``."""
 
 
 class NewFields:
@@ -69,7 +64,7 @@ class NewFields:
                     for known in islice(at, self._left):
                         self._left -= 1
                         can_go_on = depth + 1 == len(path) or type(at[known]) in (dict, list)
-                        if can_go_on and is_slip(step, known):
+                        if can_go_on and len(step) >= _LENGTH_MIN and is_slip(step, known):
                             self._near[path] = (*path[:depth], known, *path[depth + 1 :])
                 elif path not in self._near and type(at) is list and self._left > 0:
                     self._left -= 1
@@ -79,21 +74,11 @@ class NewFields:
             at = found
         return False
 
-    def _message(self, path: Path) -> str:
-        name = short(shown(path))
-        if any(one.is_edit and one.pattern == path for one in self._targets):  # it may still be absent
-            return f"none of the updated pairs had the field {name}"
-        return f"field {name} is new: none of the updated pairs had it"
-
     def _is_removed(self, path: Path) -> bool:
         """Return whether the statement removes this field or its parent, as it does when it renames the field."""
         return any(one.removes and one.pattern == path[: len(one.pattern)] for one in self._targets)
 
-    def notices(self) -> list[Notice]:
-        notices: list[Notice] = []
-        for path in self.missing:
-            if meant := self._dotted.get(path) or self._near.get(path):
-                if self._is_removed(meant) and not self._is_removed(path):
-                    continue
-                notices.append(WarningNotice(self._message(path), f"did you mean {short(shown(meant))}?"))
-        return notices
+    def suspects(self) -> list[tuple[Path, Path]]:
+        """Return the missing fields that may be misspelt, each with the field that may be meant."""
+        found = [(path, meant) for path in self.missing if (meant := self._dotted.get(path) or self._near.get(path))]
+        return [(path, meant) for path, meant in found if self._is_removed(path) or not self._is_removed(meant)]

@@ -1,0 +1,230 @@
+"""A statement fails on evidence of a mistake, changes nothing, and runs in each spelling that its hint offers."""
+
+from collections.abc import Iterator
+from contextlib import nullcontext
+from typing import Any
+
+import pytest
+from kvql_server.statements.prepared import policy
+
+import kvql
+from tests.soak import columns
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
+
+SETUP = """
+PUT a {"city": "Oslo", "password": "s", "qty": 10, "tags": ["admin", "dev"], "items": [{"q": 5}], "on": "31/01/2026"},
+    b {"city": "Rome", "qty": "n/a", "tags": ["dev"], "line1": "x", "cost": "9.90", "zip": "007"},
+    c {"n": 3, "qty": "10", "tag": "rare"};
+INSERT INTO users VALUES ('1', {"name": "Ann", "code": "1"}), ('2', {"name": "Bob", "code": "2.0"});
+INSERT INTO orders VALUES ('o1', {"buyer": 1, "far": 50}), ('o2', {"buyer": 2, "far": 60}), ('o3', {"buyer": 9});
+CREATE TABLE t (id int PRIMARY KEY, code text, j jsonb);
+INSERT INTO t VALUES (1, '1', {"n": "5", "list": ["x"], "city": "Ulm"}), (2, '2', {"n": 5});
+INSERT INTO strings VALUES ('s', '{"plan": "free"}');
+INSERT INTO shop VALUES ('photo', {"size": 1, "email": "x"});
+USE shop; PUSH jobs a, b; USE main;
+"""
+REFUSED = {
+    "42703": [
+        "SELECT count(*) FROM main WHERE cty = 'Oslo'",
+        "SELECT value.cty FROM main WHERE key = 'a'",
+        "SELECT CITY FROM main",
+        "SELECT key FROM main ORDER BY cty",
+        "SELECT items[0].qq, items[*].q FROM main WHERE cty IS MISSING",
+        "SELECT s.cty FROM (SELECT * FROM main) s",
+        "SELECT o.key FROM orders o JOIN users u ON u.key = o.byer::text",
+        "SELECT j.cty FROM t",
+        "SELECT * EXCLUDE (pasword) FROM main",
+        "SELECT items.q FROM main",
+        "SELECT plan FROM strings",
+        "INSERT INTO users SELECT key, value FROM main WHERE cty IS NULL",
+        "DELETE FROM main WHERE value.cty IS NULL",
+        "DELETE FROM main WHERE cty IS MISSING",
+        "DELETE FROM main WHERE key IN ('a', 'b') AND cty IS NULL",
+        "DELETE FROM main WHERE cty IS MISSING BATCHES OF 2",
+        "PURGE FROM main WHERE cty IS MISSING",
+        "UPDATE main SET n = 1 WHERE cty = 'Oslo'",
+        "UPDATE main SET ctiy = 'Ulm' WHERE key = 'a'",
+        "UPDATE main REMOVE pasword",
+        "INSERT INTO main VALUES ('a', 1) ON CONFLICT (key) DO UPDATE SET ctiy = 'Ulm'",
+        "MERGE INTO main m USING (VALUES ('a')) s (k) ON m.key = s.k WHEN MATCHED AND m.cty IS NULL THEN DELETE",
+        "MERGE INTO main m USING (VALUES ('a')) s (k) ON m.key = s.k WHEN MATCHED THEN UPDATE SET ctiy = 'Ulm'",
+    ],
+    "42883": [
+        "SELECT key FROM main WHERE qty = 10",
+        "SELECT key FROM main WHERE qty > 5",
+        "SELECT key FROM main WHERE qty BETWEEN 5 AND 20",
+        "SELECT key FROM main WHERE NOT (qty < 5)",
+        "SELECT key FROM main WHERE cost = 9.9",
+        "SELECT key FROM main WHERE qty > n",
+        "PURGE FROM main WHERE qty > 5",
+        "DELETE FROM orders o WHERE NOT EXISTS (SELECT 1 FROM users u WHERE u.key = o.buyer)",
+        "DELETE FROM orders o WHERE NOT EXISTS (SELECT 1 FROM users u WHERE u.code = o.buyer AND u.key = '2')",
+        "DELETE FROM users u WHERE NOT EXISTS (SELECT 1 FROM orders o WHERE o.buyer = u.key)",
+        "DELETE FROM orders WHERE buyer NOT IN (SELECT key FROM users)",
+        "DELETE FROM orders WHERE buyer NOT IN (SELECT key FROM t)",
+        "DELETE FROM users WHERE key NOT IN (SELECT buyer FROM orders)",
+        "SELECT key FROM users WHERE key IN (SELECT buyer FROM orders)",
+        "SELECT o.key FROM orders o JOIN t ON t.key = o.buyer",
+        "SELECT o.key FROM orders o LEFT JOIN users u ON u.code = o.buyer WHERE o.key = 'o2'",
+        "SELECT buyer FROM orders EXCEPT SELECT code FROM users",
+        "SELECT id FROM t WHERE code = 1",
+        "SELECT id FROM t WHERE code > id",
+        "SELECT id FROM t WHERE id IN (SELECT key FROM users)",
+        "DELETE FROM t WHERE key <> 2",
+        "DELETE FROM main WHERE tags <> 'admin'",
+        "DELETE FROM main WHERE 'admin' NOT IN (tags)",
+        'SELECT key FROM main WHERE city IN (["Oslo", "Rome"])',
+        "SELECT key FROM main WHERE value.on > '2026-02-01'",
+        "MERGE INTO main m USING (VALUES ('2026-02-01')) s (d) ON m.\"on\" > s.d WHEN MATCHED THEN DELETE",
+        "SELECT sum(size) FROM shop",
+        "SELECT key FROM shop WHERE value::text LIKE '%a%'",
+        "DELETE FROM shop WHERE email IS NULL",
+    ],
+    "42702": ["SELECT id FROM t JOIN t AS u USING (id), t AS w"],
+    "22023": ["SELECT to_char(now(), '%Y')", "SELECT format('{}', 1)", "SELECT tags[1:] FROM main"],
+}
+RIGHT: dict[str, list[Any]] = {
+    "SELECT count(*) FROM main WHERE value['cty'] IS NULL": [3],
+    "SELECT key FROM main WHERE line2 = 'y' OR legacy IS NOT NULL": [],
+    "SELECT tag FROM main WHERE key = 'a'": [None],
+    "SELECT coalesce(cty, city) FROM main WHERE key = 'a'": ["Oslo"],
+    "SELECT cty FROM (SELECT city AS cty FROM main) s WHERE cty = 'Oslo'": ["Oslo"],
+    "SELECT count(*) FROM (SELECT * EXCLUDE (tag, legacy) FROM main WHERE key = 'a')": [1],
+    "SELECT value['items']['q'] FROM main WHERE key = 'a'": [None],
+    "SELECT (CASE WHEN value::text ^= '{' THEN value::jsonb END).plan FROM strings": ["free"],
+    "UPDATE main SET city = cty REMOVE cty WHERE cty IS NOT MISSING RETURNING key": [],
+    "UPDATE main SET tag = 'x' WHERE key = 'a' RETURNING tag": ["x"],
+    "UPDATE main SET value.ctiy = 1 WHERE key = 'a' RETURNING ctiy": [1],
+    "UPDATE main SET value['ctiy'] = 1 WHERE key = 'a' RETURNING ctiy": [1],
+    "SELECT key FROM main WHERE qty > 50 OR qty = 11": [],
+    "SELECT key FROM main WHERE zip = 7 OR zip > 1": [],
+    "SELECT key FROM main WHERE qty > 5 AND city = 'Oslo'": ["a"],
+    "SELECT key FROM main WHERE qty = 10 AND city = 'Oslo'": ["a"],
+    "SELECT key FROM main WHERE qty <> 10 AND city = 'Rome'": ["b"],
+    "SELECT key FROM main WHERE qty = 10 OR qty = '10' ORDER BY key": ["a", "c"],
+    "SELECT key FROM main WHERE qty IN (10, '10') ORDER BY key": ["a", "c"],
+    "SELECT key FROM main WHERE qty > 5::integer": ["a"],
+    "SELECT key FROM main WHERE qty = '10'::text": ["c"],
+    "SELECT key FROM main WHERE TRY_CAST(qty AS numeric) > 5 ORDER BY key": ["a", "c"],
+    "SELECT count(*) FROM orders o JOIN users u ON u.key = o.far": [0],
+    "SELECT count(*) FROM orders o JOIN users u ON u.code = o.far": [0],
+    "SELECT count(*) FROM orders o JOIN users u ON u.key = CAST(o.buyer AS TEXT)": [2],
+    "SELECT count(*) FROM orders WHERE far IN (SELECT code FROM users)": [0],
+    "SELECT count(*) FROM (SELECT buyer FROM orders UNION SELECT code FROM users)": [5],
+    "SELECT key FROM main WHERE tags = 'admin'::text": [],
+    'SELECT key FROM main WHERE tags = ANY ([["dev"]])': ["b"],
+    "SELECT tags[1::integer:1::integer] FROM main WHERE key = 'a'": [["admin"]],
+    "SELECT tags[array_position(tags, 'admin')::integer] FROM main WHERE key = 'a'": ["dev"],
+    "SELECT value['items.q'::text] FROM main WHERE key = 'a'": [None],
+    "SELECT value ? 'items[0].q'::text FROM main WHERE key = 'a'": [False],
+    "SELECT key FROM main WHERE value.on > '2026-02-01'::text": ["a"],
+    "SELECT sum(size) FROM shop WHERE key.type = 'JSON'": [1],
+    """SELECT to_char(DATE '2026-01-31', '"%Y" YYYY')""": ["%Y 2026"],
+}
+
+
+@pytest.fixture
+def con() -> Iterator[kvql.Connection]:
+    with kvql.connect(":memory:", autocommit=True) as made:
+        made.executescript(SETUP)
+        yield made
+
+
+def outcome(con: kvql.Connection, statement: str) -> Any:
+    """Return the first column of a statement's result, or the code of its error."""
+    try:
+        cursor = con.execute(statement)
+        return [row[0] for row in cursor.fetchall()] if cursor.description else []
+    except kvql.Error as error:
+        return error.sqlstate
+
+
+def contents(con: kvql.Connection) -> list[Any]:
+    return [con.execute(f"SELECT * FROM {name}").fetchall() for name in ("main", "users", "orders", "t", "shop")]
+
+
+@pytest.mark.parametrize("path", ["rows", "vectors", "indexes"])
+def test_every_path_refuses_the_same_statements(con: kvql.Connection, path: str) -> None:
+    for fields in ("main (qty)", "main (cost)", "users (code)", "orders (buyer)") if path == "indexes" else ():
+        con.execute(f"CREATE INDEX ON {fields}")
+    before = contents(con)
+    executions = 1 if path == "vectors" else policy.AFTER + 2  # the later ones are prepared
+    wrong = {}
+    with columns.forced(columns.SMALL) if path == "vectors" else nullcontext():
+        for code, statements in REFUSED.items():
+            for statement in statements:
+                if (found := [outcome(con, statement) for _ in range(executions)]) != [code] * executions:
+                    wrong[statement] = found
+        assert contents(con) == before, wrong
+        for statement, rows in RIGHT.items():
+            if (found := [outcome(con, statement) for _ in range(executions)]) != [rows] * executions:
+                wrong[statement] = found
+    assert not wrong, "\n".join(map(str, wrong.items()))
+
+
+@pytest.mark.parametrize("index", ["", "CREATE INDEX ON main (n)"])
+@pytest.mark.parametrize(
+    ("statement", "harmless", "refused"),
+    [
+        ("SELECT ctiy FROM main WHERE key = ?", "c", "a"),
+        ("SELECT key FROM main WHERE qty = ?", 11, 10),
+        ("SELECT key FROM main WHERE qty > ?", 11, 5),
+        ("DELETE FROM main WHERE tags = ?", "none", "admin"),
+        ("UPDATE main SET n = 3 WHERE key = ? AND ctiy IS NULL", "c", "a"),
+        ("UPDATE main SET ctiy = 3 WHERE key = ?", "none", "a"),
+    ],
+)
+def test_a_statement_that_was_prepared_on_harmless_rows(
+    con: kvql.Connection, index: str, statement: str, harmless: Any, refused: Any
+) -> None:
+    con.executescript(index)
+    for _ in range(policy.AFTER + 4):
+        con.execute(statement, [harmless])
+    with pytest.raises(kvql.ProgrammingError):
+        con.execute(statement, [refused]).fetchall()
+
+
+def test_an_indexed_field_always_exists(con: kvql.Connection) -> None:
+    con.execute("CREATE INDEX ON main (cty)")
+    assert outcome(con, "SELECT cty FROM main WHERE key = 'a'") == [None]
+
+
+@pytest.mark.parametrize(
+    "condition",
+    ["j.n = 5 AND id = 2", "j.n > 1", "j.cty IS NOT NULL OR id = 2", "code = 1 OR id = 2", "j.list = 'x' OR id = 2"],
+)
+def test_a_stored_definition_is_never_refused(con: kvql.Connection, condition: str) -> None:
+    con.execute(f"CREATE VIEW v AS SELECT id, j FROM t WHERE {condition}")
+    con.execute(f"CREATE MATERIALIZED VIEW m AS SELECT id FROM t WHERE {condition}")
+    con.execute("REFRESH MATERIALIZED VIEW m")
+    con.execute(f"CREATE INDEX ON t (code) WHERE {condition}")
+    con.execute(f"ALTER TABLE t ADD CHECK ({condition} OR id = 1)")
+    con.execute(f"ALTER TABLE t ADD COLUMN g boolean GENERATED ALWAYS AS ({condition}) STORED")
+    for statement in ("SELECT id FROM v WHERE id > 0", "SELECT id FROM m", "UPDATE v SET j = j RETURNING id"):
+        assert [outcome(con, statement) for _ in range(policy.AFTER + 2)][-1] == [2], statement
+
+
+def test_a_check_option_is_never_refused(con: kvql.Connection) -> None:
+    con.execute("CREATE VIEW v AS SELECT id, code FROM t WHERE code = 1 OR id > 2 WITH CHECK OPTION")
+    assert outcome(con, "INSERT INTO v VALUES (3, '1') RETURNING id") == [3]
+
+
+def test_a_write_in_with_is_checked(con: kvql.Connection) -> None:
+    statement = "WITH gone AS (DELETE FROM main WHERE qty > 5 RETURNING key) DELETE FROM users WHERE key = 'none'"
+    assert outcome(con, statement) == "42883"
+
+
+def test_a_condition_on_a_view_is_checked(con: kvql.Connection) -> None:
+    con.execute("CREATE VIEW v AS SELECT id, code, j FROM t")
+    assert outcome(con, "SELECT id FROM v WHERE j.n = 5") == "42883"
+    assert outcome(con, "SELECT id FROM v WHERE code = 1") == "42883"
+    assert outcome(con, "SELECT j.cty FROM v") == "42703"
+
+
+def test_a_streamed_query_fails_at_its_last_row_and_aborts_the_transaction(con: kvql.Connection) -> None:
+    con.execute("""INSERT INTO big SELECT 'k' || n, {"city": (n)} FROM generate_series(1, 5000) AS n""")
+    con.execute("BEGIN")
+    assert outcome(con, "SELECT cty FROM big") == "42703"
+    assert outcome(con, "SELECT 1") == "25P02"
+    con.execute("ROLLBACK")
