@@ -218,6 +218,8 @@ class Facts(SentFacts, total=False):
     """Whether a commit was refused for its size, so that smaller ones can succeed."""
     is_misread: bool
     """Whether the grammar has accepted a keyword as a name, so that the real syntax error is just before it."""
+    has_final_hint: bool
+    """The hint offers a spelling for each meaning of the statement, so no translation should replace it."""
     is_translated: bool
     """Whether ``kvql.hints`` has replaced the hint."""
     retry_after_s: int

@@ -22,7 +22,7 @@ from kvql.node import found
 from kvql.protocol.codec import JSON, TEXT
 from kvql.protocol.fast_path_fields import Handled
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, check_decimal, sum_in
+from kvql.values import Json, check_decimal
 from kvql.values.json_text import length_of
 
 if TYPE_CHECKING:
@@ -69,11 +69,6 @@ class Run:
         if not isinstance(statement, PairWrite) or not _HANDLED.covers(statement):
             return False
         pairs, form = pairs_of(statement), (type(statement), getattr(statement, "ttl", None), statement.comment)
-        if type(statement) is not ast.Put and len(pairs) == 1:
-            new = pairs[0].value
-            if type(new) is ast.Literal and type(new.value) is str and sum_in(new.value):
-                # send this write alone: the server answers it with a notice, and writes that share a message get none
-                return False
         if form != self._form:
             if self.sizes:
                 return False

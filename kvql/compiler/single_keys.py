@@ -16,7 +16,7 @@ from kvql.compiler.parameters import Given
 from kvql.compiler.statements import MODES
 from kvql.errors import Error
 from kvql.protocol.fast_path_fields import Handled
-from kvql.values import from_python, sum_in
+from kvql.values import from_python
 from kvql.values.json_text import length_of
 from kvql.values.limits import check_text
 
@@ -91,8 +91,6 @@ def single_key_template(statement: ast.Statement) -> SingleKeyTemplate | None:
             return None
         mode, pair = MODES[type(statement)], statement.pairs[0]
         key, value = pair.key, pair.value
-        if type(value) is ast.Literal and type(value.value) is str and sum_in(value.value):
-            return None  # it gets a notice, which a request of many statements does not have
     else:
         return None
     operands: list[Any] = [key, value]

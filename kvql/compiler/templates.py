@@ -151,7 +151,7 @@ def template_of(statement: ast.Statement, given: Given, request: pb.Request) -> 
         from kvql.compiler import unquoted_words
 
         if any(unquoted_words.suspects(statement)):
-            return None  # whether it gets a notice depends on which parameters each call passes
+            return None  # whether it is refused depends on which parameters each call passes
     try:
         made = Template(statement, given)
     except Error:

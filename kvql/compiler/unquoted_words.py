@@ -1,4 +1,4 @@
-"""Find unquoted words that look as if they contained a parameter, as in ``UPSERT user::id 5``.
+"""Refuse unquoted words that look as if they contained a parameter, as in ``UPSERT user::id 5``.
 
 Such a word is an ordinary string, because keys like ``std::vector`` are valid. But if the caller has passed a value for
 ``:id``, and the statement doesn't use it anywhere else, the user almost certainly expected it to be substituted.
@@ -11,8 +11,8 @@ from collections.abc import Container, Iterator
 from typing import Final
 
 from kvql import ast, errors
+from kvql.language.names import short
 from kvql.node import found
-from kvql.v1 import kvql_pb2 as pb
 from kvql.values import quote
 
 EMBEDDED_NAME: Final = re.compile(r":(?<![^\W_]:)([^\W\d]\w*)")
@@ -36,8 +36,8 @@ def suspects(statement: ast.Statement) -> Iterator[tuple[ast.Literal, set[str]]]
             yield literal, unused
 
 
-def notices(statement: ast.Statement, given: Container[str]) -> Iterator[pb.Notice]:
-    """Yield a notice for the first word that ignores one of the ``given`` parameters."""
+def check(statement: ast.Statement, given: Container[str]) -> None:
+    """Raise error 42601 if a word ignores one of the ``given`` parameters."""
     for literal, unused in suspects(statement):
         names = sorted(name for name in unused if name in given)
         if not names:
@@ -47,12 +47,12 @@ def notices(statement: ast.Statement, given: Container[str]) -> Iterator[pb.Noti
         remedy = f"write ({expression})"
         if any(getattr(node, "pattern", None) is literal for node in statement.walk()):
             remedy = f"compute {expression} with LET or in your program, and pass it as a parameter"
-        yield pb.Notice(
-            sqlstate=errors.DOUBT,
-            message=f"{word} is used literally, because parameter :{names[0]} is not substituted inside a word",
+        raise errors.error(
+            errors.SYNTAX,
+            f"parameter :{names[0]} is not substituted inside the word {short(word)}",
             hint=f"to use the parameter, {remedy}; to keep the word as it is, write {quote(word)}",
-        )
-        return
+            span=literal.span,
+        ).about(has_final_hint=True)
 
 
 def _as_expression(word: str, given: Container[str]) -> str:

@@ -15,7 +15,6 @@ This module just decides whether to load the translators, because some errors ar
 
 from __future__ import annotations
 
-import re
 import sys
 from typing import Final
 
@@ -43,10 +42,9 @@ def can_translate(text: str) -> bool:
     return len(text) <= TEXT_MAX and not sys.is_finalizing()
 
 
-def improve(error: Error, source: str | None, namespace: str | None) -> Error:
-    """Replace the hint of an error if its statement ``source`` can be translated. Return the error."""
-    text = getattr(source, "with_options", source)
-    if not text or not can_translate(text) or error.facts.get("is_translated"):
+def improve(error: Error, text: str | None, namespace: str | None) -> Error:
+    """Replace the hint of an error if its statement ``text`` can be translated. Return the error."""
+    if not text or not can_translate(text) or error.facts.get("is_translated") or error.facts.get("has_final_hint"):
         return error
     is_pattern = error.sqlstate == errors.NO_SUCH_KEY and ("*" in text or " -" in text)
     if is_pattern or error.sqlstate in _OF_HABITS:
@@ -59,8 +57,8 @@ def improve(error: Error, source: str | None, namespace: str | None) -> Error:
 
 
 def notices_for(text: str, namespace: str, notices: list[Notice]) -> list[Notice]:
-    """Return the notices of a statement that has run, with advice if it has an option, a JSON path, RAW or VALUE."""
-    if not can_translate(text) or not (notices or re.search(r" --[a-z]| VALUE [a-z]", text)):
+    """Return the notices of a statement that has run, with advice if it has a JSON path or RAW."""
+    if not can_translate(text) or not notices:
         return notices
     from kvql.hints.translation import advised
 

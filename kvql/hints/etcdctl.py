@@ -1,4 +1,4 @@
-"""Translate the commands of etcdctl. KVQL reads their options as comments, so some of them run without an error."""
+"""Translate the commands of etcdctl. Their options look like comments, so the parser has a check to refuse them."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ _ORDERS: Final = {
 _NO_LEASES: Final = "each pair has its own time to live, as in PUT k v TTL 60s"
 
 
-def ignored_option(text: str) -> str | None:
+def _first_option(text: str) -> str | None:
     """Return the option with which the first comment of a short statement begins."""
     bare = re.sub(QUOTED, "''", text)
     found = _OPTION.match(bare, max(bare.find("--"), 0))
@@ -59,7 +59,7 @@ def translate(text: str, namespace: str) -> Advice | None:
             return advice
     if re.match(r"(?i)\s*snapshot save ", command):
         return dump(command_words(command)[-1].removesuffix(".db"))
-    if not _COMMAND.match(command) or (command == text and not ignored_option(text)):
+    if not _COMMAND.match(command) or (command == text and not _first_option(text)):
         return None
     if re.search(r"""['"]--""", command):  # a quoted key would be taken for an option
         return None

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final
 
 from kvql import ast, errors
-from kvql.errors import SLIP, Error
+from kvql.errors import Error
 from kvql.hints import consul, etcdctl, jq, mongosh, redis, short_forms, sql, sql_trees
 from kvql.hints.writing import Advice, Untranslatable, bounded
 from kvql.parser import parse
@@ -22,8 +20,6 @@ _Translator = Callable[[str, str], Advice | None]
 """Takes a text, and the namespace in use as a statement spells it."""
 Hint = Advice | str
 """A statement to suggest, or a sentence that says why there is none."""
-_SELECT_VALUE: Final = re.compile(r"\s*SELECT (?:DISTINCT )?VALUE ([a-z]\w+)\s+(?:FROM|WHERE)\b")
-"""Matches PartiQL's keyword. Only its capitals distinguish it from the column ``value`` with an alias."""
 
 
 def hint_for(error: Error, text: str, namespace: str) -> Hint | None:
@@ -70,24 +66,12 @@ def of_command(text: str, namespace: str, type_of: redis.TypeOf | None = None) -
 
 def advised(text: str, namespace: str, notices: Sequence[Notice]) -> list[Notice]:
     """Return the notices of a statement that has run, but means something else in another system."""
-    if option := etcdctl.ignored_option(text):
-        hint = _first_hint([etcdctl.translate], text, namespace)
-        return [*notices, _slip(f"{option} had no effect, because -- begins a comment", hint)]
-    if found := _SELECT_VALUE.match(text):
-        message = f"VALUE selects the whole value, and {found[1]} is only its alias; add AS if that is what you meant"
-        return [*notices, _slip(message, _first_hint([sql.translate], text, namespace))]
     return [
         one._replace(hint=str(_first_hint([sql.translate], text, namespace) or "") or one.hint)
         if one.subject and sql.MISREAD.search(one.subject)
         else one
         for one in notices
     ]
-
-
-def _slip(message: str, hint: Hint | None) -> Notice:
-    if isinstance(hint, Advice):
-        return Notice(message, str(hint), SLIP).about(suggestion=hint.statement)
-    return Notice(message, hint, SLIP)
 
 
 def _first_hint(translators: Sequence[_Translator], text: str, namespace: str) -> Hint | None:

@@ -12,7 +12,8 @@ The stages below turn a text into a tree. Start reading at ``scripts``, and foll
    statements that differ from an earlier one only in their constants.
 4. ``lalr_parser`` parses all other statements. For each grammar rule, it calls a function of ``build``.
 5. ``build`` contains these functions. They make the nodes of the syntax tree and check numbers and escapes.
-6. ``checks`` checks what a grammar cannot express: length, depth, and where a subquery is allowed.
+6. ``checks`` checks what a grammar cannot express: length, depth, and where a subquery is allowed. With
+   ``misreadings``, it also refuses text that would be misread, such as an option that would be taken for a comment.
 
 If a statement has a syntax error, ``trace`` parses it again, and records the words before the error. From this record,
 ``syntax_errors`` and ``hints`` make the error message, with the help of ``repair`` and ``open_quotes``. ``assist`` uses

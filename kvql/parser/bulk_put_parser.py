@@ -17,11 +17,13 @@ from functools import cache
 from typing import Any, Final
 
 from kvql.ast import Put, Upsert
+from kvql.parser.checks import comment_after
 from kvql.parser.matching import known, total
 from kvql.parser.tables import BETWEEN
 from kvql.span import Span
 from kvql.support.records import NamedTuple
-from kvql.values import bare_values, sum_in
+from kvql.values import bare_values
+from kvql.values.texts import is_calculation, is_file_reference
 
 WINDOW_MAX: Final = 1 << 16
 """The maximum number of characters that are split into PUT or UPSERT statements in one step."""
@@ -43,6 +45,8 @@ _BARE: Final = (
 _QUOTED: Final = r"[^']*+(?:''[^']*+|(?!))*+"
 _blank: Final = total(BETWEEN)
 _PARAMETER: Final = re.compile(r"[\s;][?:]").search
+_OPTION_AFTER: Final = re.compile(r";[ \t]*--[a-zA-Z]").search
+_SUSPECT_STARTS: Final = frozenset("@+-*/%vV")
 
 _BARE_KEY, _QUOTED_KEY, _BARE_VALUE, _QUOTED_VALUE, _REST = range(1, 6)
 _GROUPS: Final = 6
@@ -143,28 +147,38 @@ def take(text: str, at: int, offset: int, window: int) -> Columns | None:
     first = form.match(text, at)
     if first is None:
         return None
-    if form.kind is Upsert and _sum_at(_column([first[_BARE_VALUE]], [first[_QUOTED_VALUE]], bare_values)) == 0:
+    if _first_suspect([first[_BARE_VALUE]], form.kind) == 0:
         return None
     piece = text[at : at + window]
+    if "--" in piece and (option := _OPTION_AFTER(piece)):
+        piece = piece[: option.start()]  # the normal parser reads the statement before this comment
     found = _words(piece) or _splits(piece, form)
     if found is None:
         return None
     keys, values, length = found
-    place = _sum_at(values) if form.kind is Upsert else None
+    place = _first_suspect(values, form.kind) if form.kind is Upsert or "@" in piece else None
+    if place == 0:
+        return None
     if place is not None:
         end = at
         for _ in range(place):
             end = known(form.match(text, end)).end()
         keys, values, length = keys[:place], values[:place], end - at
+    if comment_after(text, at + length):  # the window has ended just before a comment
+        return None
     if not piece.isascii() and not _is_unicode(piece[:length]):
         return None
     return Columns(form.kind, keys, values, text, at, at + length, offset)
 
 
-def _sum_at(values: list[Any]) -> int | None:
-    """Return the index of the first value such as ``+1``, or None. UPSERT with such a value is sent alone, because the
-    server answers it with a notice."""
-    return next((n for n, value in enumerate(values) if type(value) is str and sum_in(value)), None)
+def _first_suspect(values: list[Any], kind: Kind) -> int | None:
+    """Return the index of the first value that the normal parser refuses unless it is quoted, or None."""
+    for place, value in enumerate(values):
+        if type(value) is not str or value[:1] not in _SUSPECT_STARTS:
+            continue
+        if is_file_reference(value) or (kind is Upsert and is_calculation(value)):
+            return place
+    return None
 
 
 _Found = tuple[list[str], list[Any], int]

@@ -1,4 +1,4 @@
-"""Check what a grammar cannot express: the depth of nesting, and where a subquery is allowed."""
+"""Check what a grammar cannot express: the depth of nesting, where a subquery is allowed, and misread text."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from kvql import ast, errors
 from kvql.node import Node, changed, found
 from kvql.parser.lalr_parser import Check, paced, too_deep
 from kvql.span import Span
+from kvql.support.patterns import lazy_pattern
 from kvql.values import NESTING_MAX
 
 
@@ -101,3 +102,63 @@ def places(node: Any, before: int) -> int:
     ``before`` is the number of ``?`` in the statements before this one.
     """
     return max([before, *(item.name + 1 for item in found(node, ast.Param) if type(item.name) is int)])
+
+
+WITH_PATTERN: Final = (ast.Count, ast.ShowKeys, ast.ShowData, ast.ShowPrefixes, ast.ShowDiff)
+_WITH_VALUES: Final = frozenset({ast.Put, ast.Upsert, ast.UpdateKey})
+_WRAPPERS: Final = frozenset({ast.Explain, ast.DryRun, ast.CheckAccess})
+_SUSPECT_VALUE: Final = re.compile(r"[\s')](?:[@+*]|[-/%]=|[vV][aA][lL][uU][eE][-+*/%])").search
+_SUSPECT_OPTION: Final = lazy_pattern(r"--[a-zA-Z]")
+_COMMENT_AFTER: Final = lazy_pattern(r"[ \t]*(--[a-zA-Z][^\n]*)")
+
+
+def comment_after(text: str, at: int) -> str:
+    """Return the comment that follows the ``;`` before ``at`` on the same line, if it could be an option."""
+    comment = _COMMENT_AFTER.match(text, at) if text.startswith(("--", " ", "\t"), at) else None
+    return comment[1] if comment else ""
+
+
+def misreadings(
+    node: Any, text: str, start: int, end: int, stop: int, base: int = 0, *, after: str = "", is_export: bool = False
+) -> None:
+    """Raise error 42601 if the text of a statement evidently doesn't say what was meant (see ``misreadings``).
+
+    The statement's tokens are in ``text[start:end]``, and its ``;`` ends at ``stop``. The positions in its tree count
+    from ``base``. With ``is_export``, unquoted values aren't checked, because releases up to 0.10 exported strings such
+    as ``+1`` without quotes. Every statement passes here, so this function only makes the quick tests.
+    """
+    inner = node
+    while type(inner) in _WRAPPERS:
+        inner = inner.statement
+    own = text[start:stop]
+    after = after or comment_after(text, stop)
+    has_option = after or ("--" in own and _SUSPECT_OPTION.search(own))
+    has_value = has_pattern = has_alias = False
+    if type(inner) in _WITH_VALUES:
+        has_value = not is_export and _SUSPECT_VALUE(own) is not None
+    elif type(inner) in WITH_PATTERN:
+        has_pattern = "*" in own
+    else:
+        has_alias = _may_have_misread_alias(own)
+    if not (has_option or has_value or has_pattern or has_alias):
+        return
+    from kvql.parser import misreadings
+
+    written = misreadings.Written(node, text, start, end, base)
+    if has_option:
+        misreadings.check_comments(written, after)
+    if has_value:
+        misreadings.check_values(written)
+    if has_pattern:
+        misreadings.check_pattern(written)
+    if has_alias:
+        misreadings.check_aliases(written)
+
+
+def _may_have_misread_alias(text: str) -> bool:
+    if text.startswith("SELECT") and "VALUE" in text:
+        return True
+    lower = text.lower()
+    if "join" in lower and ("anti" in lower or "semi" in lower or "asof" in lower):
+        return True
+    return "batches" in lower and lower.startswith(("update", "delete", "with", "dry", "explain"))

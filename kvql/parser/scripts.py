@@ -43,13 +43,6 @@ class Parsed(NamedTuple):
     start of this text."""
 
 
-class WithOptions(str):
-    """The text of a statement whose last comment looks like an option, as in ``GET k --rev=1``."""
-
-    with_options: str
-    """The text with that comment."""
-
-
 class Rows(str):
     """The text of many rows of a dump that are inserted at once. They stand for ``statements`` statements."""
 
@@ -277,6 +270,8 @@ def statements(
         try:
             node, first, end, at_next, tokens = shapes.run(text, at, False, places, check, postgres)
             node = _check(node, text, first, end, tokens, check, most)
+            if not postgres:
+                checks.misreadings(node, text, first, end, at_next)
         except Refused:
             from kvql.parser.syntax_errors import explain
 
@@ -377,8 +372,11 @@ def unended_start(text: str) -> int:
 class Reader:
     """Parses the statements of a stream. It keeps the text that has arrived but is not parsed yet."""
 
-    def __init__(self, stream: Iterator[str], *, columnar: bool = False, most: int = STATEMENT_MAX) -> None:
-        """``most`` is the maximum length of a statement, in bytes."""
+    def __init__(
+        self, stream: Iterator[str], *, columnar: bool = False, most: int = STATEMENT_MAX, is_export: bool = False
+    ) -> None:
+        """``most`` is the maximum length of a statement, in bytes. For ``is_export``, see ``checks.misreadings``."""
+        self._is_export = is_export
         self._most = most
         self._stream = stream
         self._firsts = bulk_put_parser.FIRST if columnar else {}
@@ -436,6 +434,7 @@ class Reader:
                         break
                     if tokens > 20 or end - start > 100 or text.find("(", start, end) >= 0:
                         node = _check(node, text[start:end], 0, end - start, tokens, None, self._most)
+                    checks.misreadings(node, text, start, end, following, start, is_export=self._is_export)
                 except (Refused, Error):
                     break
                 span = tuple.__new__(Span, (start + self.offset, end + self.offset))
@@ -512,7 +511,8 @@ class Reader:
         self.at = min(split.end + 1, len(self.text))
         own = self.text[start : split.end].rstrip()
         where = Span(start + self.offset, start + self.offset + len(own))
-        yield parse_one(own, where, most=self._most)
+        after = checks.comment_after(self.text, self.at)
+        yield parse_one(own, where, most=self._most, after=after, is_export=self._is_export)
         return self.ended and self.at >= len(self.text)
 
     def _skip_too_long(self, start: int, split: _Split) -> Iterator[Parsed]:
@@ -543,8 +543,19 @@ class Reader:
         self.at = min(split.end + 1, len(self.text))
 
 
-def parse_one(text: str, where: Span, *, postgres: bool = False, most: int = STATEMENT_MAX) -> Parsed:
-    """Parse one statement of a script. ``text`` is the text of the statement, ``where`` its position in the script."""
+def parse_one(
+    text: str,
+    where: Span,
+    *,
+    postgres: bool = False,
+    most: int = STATEMENT_MAX,
+    after: str = "",
+    is_export: bool = False,
+) -> Parsed:
+    """Parse one statement of a script. ``text`` is the text of the statement, ``where`` its position in the script.
+
+    ``after`` is the comment that follows the statement's ``;`` on the same line.
+    """
     if len(text) > most:
         return Parsed(None, too_long(0, most).at(None, text[:_HEAD]), where, text)
     try:
@@ -554,11 +565,9 @@ def parse_one(text: str, where: Span, *, postgres: bool = False, most: int = STA
             # the parser found an earlier `;` than the function ``extent``; this means that a quote in the statement is
             # wrong
             raise Refused
-        own = text[:end]
-        if text.startswith(" --", end) and text[end + 3 : end + 4].isalpha():
-            own = WithOptions(own)
-            own.with_options = text
-        return Parsed(node, None, Span(where.start, where.start + end), own)
+        if not postgres:
+            checks.misreadings(node, text, start, end, following, after=after, is_export=is_export)
+        return Parsed(node, None, Span(where.start, where.start + end), text[:end])
     except Refused:
         from kvql.parser.syntax_errors import explain
 

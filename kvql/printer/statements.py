@@ -8,7 +8,7 @@ from kvql import ast, errors
 from kvql.ast import Expression, Name, Operand
 from kvql.printer import definitions, queries
 from kvql.printer.expressions import expression, json, wild_path
-from kvql.printer.words import CLAUSE_WORDS, members_of, name, namespace, operand, path, short_value, word
+from kvql.printer.words import CLAUSE_WORDS, members_of, name, namespace, operand, path, pattern, short_value, word
 from kvql.values import quote
 
 
@@ -156,11 +156,11 @@ def _show_diff(node: ast.ShowDiff) -> str:
         if state is not None:
             text += _clause(keyword, state.namespace)
             text += "" if state.as_of is None else f" {queries.as_of(state.as_of)}"
-    return text + ("" if node.pattern is None else f" LIKE {word(node.pattern)}") + _clause("LIMIT", node.limit)
+    return text + ("" if node.pattern is None else f" LIKE {pattern(node.pattern)}") + _clause("LIMIT", node.limit)
 
 
 def _listing(node: ast.Count | ast.ShowKeys | ast.ShowData | ast.ShowPrefixes) -> str:
-    return _clause("FROM", node.namespace) + ("" if node.pattern is None else f" LIKE {word(node.pattern)}")
+    return _clause("FROM", node.namespace) + ("" if node.pattern is None else f" LIKE {pattern(node.pattern)}")
 
 
 # ── SQL forms ─────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -12,6 +12,7 @@ from kvql.ast import Literal, Name, Operand, Param
 from kvql.language.names import CLAUSE_WORDS as CLAUSE_WORDS
 from kvql.language.names import QUOTED_NAME, RESERVED_COLUMNS, RESERVED_NAMES, in_quotes, is_data_file
 from kvql.values import Value, bare_value, display, literal, quote
+from kvql.values.texts import is_calculation, is_file_reference, is_glob
 
 _BAREWORD: Final = re.compile(r"""(?![?:]|[^\s]*(?:--|/\*))[^\s;,'"()\[\]{}]+""")
 _NAME: Final = re.compile(r"[^\W\d]\w*")
@@ -46,7 +47,7 @@ def param(node: Param) -> str:
 
 
 def word(node: Operand) -> str:
-    """Return a key or a pattern as it is written in a statement, in quotes if it needs them."""
+    """Return a key as it is written in a statement, in quotes if it needs them."""
     if isinstance(node, Param):
         return param(node)
     text = node.value
@@ -54,10 +55,18 @@ def word(node: Operand) -> str:
     return text if isinstance(text, Verbatim) or bare(text) else quote(text)
 
 
+def pattern(node: Operand) -> str:
+    """Return the pattern after LIKE in a short form. The parser refuses ``a*`` without quotes."""
+    if isinstance(node, Literal) and type(node.value) is str and is_glob(node.value):
+        return quote(node.value)
+    return word(node)
+
+
 def short_value(value: Value | timedelta) -> str | None:
     """Return a constant as PUT accepts it, or None if PUT accepts it only as an expression in brackets."""
     if isinstance(value, str):
-        return value if bare(value) and bare_value(value) is value else quote(value)
+        is_bare = bare(value) and bare_value(value) is value and not (is_calculation(value) or is_file_reference(value))
+        return value if is_bare else quote(value)
     if isinstance(value, bool | int | Decimal):
         text = display(value)
         again = bare_value(text)

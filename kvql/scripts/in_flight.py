@@ -146,7 +146,7 @@ class Flight:
             if (
                 is_client_side(statement)
                 or has_files(statement, source)
-                or self._must_run_alone(statement, source)
+                or self._must_run_alone(statement)
                 or (self.parameters and self._ignores_parameter(statement, source))
             ):
                 self.held = (start, statement, source)
@@ -171,12 +171,12 @@ class Flight:
         return not self.parameters.keys().isdisjoint(EMBEDDED_NAME.findall(text))
 
     def _ignores_parameter(self, statement: ast.Statement, source: str) -> bool:
-        """Return whether a statement gets a notice about a parameter in a word, which it would lose in a batch."""
-        from kvql.compiler.unquoted_words import notices
+        """Return whether a word may contain a parameter. Only a statement that runs alone is checked for that."""
+        from kvql.compiler.unquoted_words import suspects
 
-        return self._mentions_parameter(source) and next(notices(statement, self.parameters), None) is not None
+        return self._mentions_parameter(source) and any(suspects(statement))
 
-    def _must_run_alone(self, statement: ast.Statement, source: str) -> bool:
+    def _must_run_alone(self, statement: ast.Statement) -> bool:
         return self.awaits_notices and not _is_quiet(statement)
 
     def failed(self, start: int, error: Error) -> None:

@@ -33,9 +33,8 @@ class ProgramFlight(Flight):
         if columnar:
             self._items = self._looking_ahead(self._items)
 
-    def _must_run_alone(self, statement: ast.Statement, source: str) -> bool:
-        # Such a statement may get advice about its text, which could be raised as an exception.
-        return " --" in getattr(source, "with_options", source) or " VALUE " in source
+    def _must_run_alone(self, statement: ast.Statement) -> bool:
+        return False  # ``can_pipeline`` has made sure that no notice is raised as an exception
 
     def _looking_ahead(self, items: Iterator[Parsed | Columns]) -> Iterator[Parsed | Columns]:
         """Yield the items, with the last statement as an item of its own."""

@@ -26,7 +26,7 @@ from kvql.errors import Error
 from kvql.language.dialects import KVQL, POSTGRES
 from kvql.language.names import short
 from kvql.parser import Parsed
-from kvql.parser.scripts import CopyRows, Rows, WithOptions
+from kvql.parser.scripts import CopyRows, Rows
 from kvql.result import Notice, Result
 from kvql.scripts.in_flight import Flight, Interrupts, Session
 from kvql.scripts.reading import DEPTH_MAX, Text, open_file
@@ -314,7 +314,7 @@ class Runner(ABC):
                     self.outcome.done += size
                 else:
                     try:
-                        if result.notices or type(source) is WithOptions:
+                        if result.notices:
                             result = replace(result)  # the statements of a run share their result
                             self.client.add_advice(result, source)
                         self._answered(statement, result, size)

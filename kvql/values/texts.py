@@ -16,11 +16,32 @@ NULL_MARKERS: Final = frozenset(
 """The cells of a file that mean NULL in a column of numbers or booleans, or in one that is declared as a time."""
 
 _SUM: Final = lazy_pattern(r"(?i)(?:value)?\s*([-+*/%])=?\s*(\d[\d_.]*)")
+_CALCULATION: Final = lazy_pattern(
+    r"(?i)(?:value[-+*/%]=?|[-+*/%]=)[0-9]+(?:\.[0-9]+)?|[+*][1-9][0-9]{0,3}(?:\.[0-9]+)?"
+)
+_FILE_REFERENCE: Final = lazy_pattern(
+    r"(?i)@(?:(?:\.\.?|~)?/.+|.+\.(?:jsonl?|[ct]sv|txt|ya?ml|toml|xml|html|ini|conf|env|pem|crt|key|bin|png|jpe?g|pdf))"
+)
 
 
 def sum_in(text: str) -> re.Match[str] | None:
     """Return a match if a text looks like a calculation without brackets, such as ``+1`` or ``value+1``; else None."""
     return _SUM.fullmatch(text)
+
+
+def is_calculation(word: str) -> bool:
+    """Return whether an unquoted word is a calculation such as ``value+1`` or ``+1``, and not a phone number."""
+    return _CALCULATION.fullmatch(word) is not None
+
+
+def is_file_reference(word: str) -> bool:
+    """Return whether an unquoted word names a file as curl and Consul do, like ``@cert.pem`` but not ``@ann``."""
+    return word.startswith("@") and _FILE_REFERENCE.fullmatch(word) is not None
+
+
+def is_glob(pattern: str) -> bool:
+    """Return whether a pattern has ``*``, and no sign that its author knows the wildcards of LIKE."""
+    return "*" in pattern and "%" not in pattern and "\\" not in pattern
 
 
 def quote(text: str) -> str:

@@ -93,7 +93,7 @@ def _with_nulls(statement: _Write, columns: frozenset[str], table: Description) 
 def _read(positions: Positions, most: int) -> Iterator[tuple[Parsed, Origin]]:
     line = 1
     try:
-        for parsed in cast("Iterator[Parsed]", Reader(iter(positions), most=most).read(None)):
+        for parsed in cast("Iterator[Parsed]", Reader(iter(positions), most=most, is_export=True).read(None)):
             line = positions.at(parsed.span.start).line
             yield parsed, Origin(line, parsed.text, {"statement": parsed.text})
     except errors.Error as e:

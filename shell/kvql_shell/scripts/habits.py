@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from kvql import ast, errors, hints, parser
 from kvql.errors import Error, Reason
 from kvql.node import Node, found
-from kvql.parser.scripts import WithOptions, parse_one
+from kvql.parser.scripts import parse_one
 from kvql.result import Notice
 from kvql_shell.scripts import store_hints
 
@@ -27,7 +27,6 @@ _PREVIEW: Final = "DRY RUN "
 _READS: Final = (
     ast.Query | ast.ShowHistory | ast.ShowStatus | ast.ShowSettings | ast.ShowSessions | ast.ShowUsers | ast.ShowRoles
 )
-_TAKE_OPTIONS: Final = ast.Get | ast.Put | ast.Upsert | ast.DeleteKeys | ast.Watch
 _QUOTED: Final = r""""(?:[^"\\\n]|\\.)*"|'[^'\n]*'"""
 _REDIRECTED: Final = re.compile(rf"""((?:{_QUOTED}|[^'"\n])+?) +(\\\||\\(?:watch|gx|G)\b|\|(?!\|)|>>?(?!=))(.*)""")
 """Matches a line up to its first pipe, redirection or backslash command."""
@@ -48,8 +47,7 @@ def split_command(text: str) -> tuple[str, str] | None:
     line = _REDIRECTED.match(text) if "\\" in text else None
     if line is None or not line[2].startswith("\\") or not hints.can_translate(line[1]):
         return None
-    statement = _statement(line[1])
-    if statement is not None and not (isinstance(statement, ast.Get) and " --" in line[1]):  # as in get a --prefix
+    if _statement(line[1]) is not None:
         return None
     from kvql.hints.translation import of_command
 
@@ -71,21 +69,23 @@ class Habits:
 
     def translation(self, client: Client, item: Parsed) -> Parsed | None:
         """Return the query to run instead of a command of another tool, or None unless it is exact and only reads."""
-        if item.error is None and not isinstance(item.text, WithOptions):
+        if item.error is None:
             return None
-        statement = self._exact_read(client, getattr(item.text, "with_options", item.text))
+        statement = self._exact_read(client, item.text)
         return parse_one(statement, item.span) if statement else None
 
     def refusal(self, item: Parsed) -> Error | None:
-        """Return the error for a command such as ``delete a --dry-run``, whose option would be read as a comment."""
-        if not isinstance(item.text, WithOptions) or not isinstance(item.statement, _TAKE_OPTIONS):
+        """Return the error for ``PUT cert @cert`` if that file exists. The parser only knows typical file names."""
+        if not isinstance(item.statement, ast.Put | ast.Upsert) or len(item.statement.pairs) != 1:
             return None
-        from kvql.hints.etcdctl import ignored_option
+        span = item.statement.pairs[0].value.span
+        word = "" if span is None else item.text[span.start : span.end]
+        if not (word.startswith("@") and os.path.isfile(word[1:])):
+            return None
+        from kvql.parser.misreadings import file_reference
 
-        if option := ignored_option(item.text.with_options):
-            message = f"the statement was not run, because -- begins a comment and {option} would have no effect"
-            return errors.error(errors.SYNTAX, message, hint="if you meant a comment, put a space after --")
-        return None
+        message, hint = file_reference(word)
+        return errors.error(errors.SYNTAX, message, hint=hint, span=span).about(has_final_hint=True)
 
     def _exact_read(self, client: Client, text: str) -> str | None:
         from kvql.hints.translation import of_command
@@ -101,10 +101,10 @@ class Habits:
     def note_error(self, client: Client, error: Error, source: str) -> None:
         """Offer the statement that an error's hint proposes. Improve both by looking at the store."""
         is_statement = error.sqlstate == errors.SYNTAX or error.reason == Reason.UNDO_CONFLICT
+        is_statement = is_statement or bool(error.facts.get("has_final_hint"))
         proposed = error.facts.get("suggestion") if is_statement or error.facts.get("is_translated") else None
         is_translated = bool(proposed and error.facts.get("is_translated"))
-        typed = getattr(source, "with_options", source)
-        if error.sqlstate == errors.SYNTAX and not is_translated and (piped := self._with_pipe(client, typed)):
+        if error.sqlstate == errors.SYNTAX and not is_translated and (piped := self._with_pipe(client, source)):
             error.hint = f"to send the result to a program or a file, write {piped}"
             proposed = piped
         elif is_translated and (load := store_hints.consul_import(client, source)):
@@ -126,7 +126,7 @@ class Habits:
         program = line[3].strip() if line[2] == "|" else f"cat {line[2]} {line[3].strip()}"
         return query and f"{query} \\| {program}"
 
-    def advice(self, client: Client, statement: ast.Statement, source: str) -> list[Notice]:
+    def advice(self, client: Client, source: str) -> list[Notice]:
         """Return the notices for a statement that has run, but does something else in another tool."""
         if source == self._previous_offer.removesuffix(";") and source.startswith(_PREVIEW):
             self._offer(source.removeprefix(_PREVIEW))
@@ -138,12 +138,6 @@ class Habits:
             if name != client.namespace and (self._has_translated or store_hints.has_namespace(client, name)):
                 notice = Notice("SELECT doesn't switch databases", f"to switch, write USE {name}", errors.SLIP)
                 return [notice.about(suggestion=f"USE {name}")]
-        if isinstance(statement, ast.Put | ast.Upsert) and len(statement.pairs) == 1:
-            word = source.split()[-1]
-            if word.startswith("@") and os.path.isfile(word[1:]):
-                from kvql.hints.consul import FROM_FILE
-
-                return [Notice(f"the text {word} was stored, not the contents of the file", FROM_FILE, errors.SLIP)]
         return []
 
     def note_notices(self, notices: list[Notice]) -> None:

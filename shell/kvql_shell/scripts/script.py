@@ -219,7 +219,7 @@ class Runner(runner.Runner):
             if isinstance(statement, ast.Get) and any(one.sqlstate == errors.SUMMARY for one in result.notices):
                 self._show_members(statement)
             if self.habits is not None:
-                advice = self.habits.advice(self.client, statement, source)
+                advice = self.habits.advice(self.client, source)
                 for notice in advice:
                     self.output.notice(notice)
                 self.habits.note_notices([*result.notices, *advice])
@@ -341,9 +341,6 @@ class Runner(runner.Runner):
     def answer(self, statement: ast.Statement | None, result: Result) -> None:
         if isinstance(statement, ast.Watch):
             self.progress.clear()
-            for notice in result.notices:
-                if notice.sqlstate == errors.SLIP:  # such as an option that was read as a comment
-                    self.output.notice(notice)
             self.output.events(result, lambda: self.interrupt.count, self._naming(statement))
         elif result.columns is not None or result.notices or self.output.messages:
             self.progress.clear()

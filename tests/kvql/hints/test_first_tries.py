@@ -74,7 +74,7 @@ def effect(connection: kvql.Connection, statement: str) -> list[str]:
     lines += [f"{name} = {shown(one)}" for name, one in after.items() if before.get(name, ...) != one]
     if gone := [name for name in before if name not in after]:
         lines.append(f"gone: {', '.join(gone)}")
-    advised = [one for one in cursor.notices if "begins a comment" in one.message or sql.MISREAD.search(one.message)]
+    advised = [one for one in cursor.notices if sql.MISREAD.search(one.message)]
     return lines + [f"NOTICE HINT: {one.hint}" for one in advised[:1]]
 
 
@@ -138,9 +138,10 @@ def test_a_path_of_jq_may_begin_with_a_key(connection: kvql.Connection, text: st
     assert effect(connection, statement) == [expected]
 
 
-def test_select_value_gets_a_notice(connection: kvql.Connection) -> None:
-    [notice] = connection.execute("SELECT VALUE name FROM main WHERE age = 40").notices
-    assert effect(connection, (notice.hint or "").removeprefix("write ")) == ['[["Cy"]]']
+def test_select_value_is_refused(connection: kvql.Connection) -> None:
+    with pytest.raises(kvql.ProgrammingError, match="only be its alias") as caught:
+        connection.execute("SELECT VALUE name FROM main WHERE age = 40")
+    assert effect(connection, (caught.value.hint or "").partition("write ")[2]) == ['[["Cy"]]']
     for right in ("VALUE AS name", "value name", "VALUE v"):
         assert not connection.execute(f"SELECT {right} FROM main").notices
 

@@ -181,8 +181,8 @@ def test_ordinary_scripts_are_read_as_columns() -> None:
     for text in plain:
         found, taken = quick((f"{text};",))
         assert found == slow((f"{text};",))
-        # UPSERT k +1 is sent alone, because the server answers it with a notice
-        assert taken == (not (text.startswith("upsert") and text.endswith((" -0", " +5")))), text
+        # UPSERT k +5 is left to the normal parser, which refuses it
+        assert taken == (not (text.startswith("upsert") and text.endswith(" +5"))), text
     text = "".join(f"PUT key{n} {n}; -- note\n" if n % 3 else f"PUT key{n} 'a text';\n" for n in range(5000))
     sizes = [len(item) for item in read_columns((text,)) if isinstance(item, Columns)]
     assert sum(sizes) == 5000

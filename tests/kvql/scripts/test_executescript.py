@@ -225,9 +225,8 @@ def test_the_cursor_has_the_complete_last_result(tmp_path: Path, last: str, is_s
     [
         (Warning, "UPDATE main SET value = 0 WHERE value > 5"),
         (kvql.ResultWarning, "DELETE FROM main WHERE value > 5"),
-        (Warning, "UPSERT n +1"),
-        (kvql.SlipWarning, "UPDATE doc 5"),
-        (Warning, "UPDATE doc 5"),
+        (kvql.SlipWarning, "SELECT key WHERE key LIKE 'd*'"),
+        (Warning, "SELECT key WHERE key LIKE 'd*'"),
     ],
 )
 def test_nothing_runs_after_a_warning_that_is_raised(con: kvql.Connection, category: Any, statement: str) -> None:
@@ -241,13 +240,13 @@ def test_nothing_runs_after_a_warning_that_is_raised(con: kvql.Connection, categ
 
 
 @pytest.mark.usefixtures("lenient")
-def test_a_parameter_inside_a_word_is_reported_in_a_batch(con: kvql.Connection, tmp_path: Path) -> None:
-    script = f"{LONG}LET id = 7; PUT a 1; PUT user::id 5; PUT std::vector 1; PUT a 2; PUT c 1; PUT d 1;"
-    with pytest.warns(kvql.ResultWarning, match="user::id") as warned, pytest.raises(kvql.IntegrityError) as caught:
+def test_a_parameter_inside_a_word_is_refused_in_a_batch(con: kvql.Connection, tmp_path: Path) -> None:
+    script = f"{LONG}LET id = 7; PUT a 1; PUT std::vector 1; PUT user::id 5; PUT c 1; PUT d 1;"
+    with pytest.raises(kvql.ProgrammingError, match="user::id") as caught:
         con.executescript(script)
-    assert (len(warned), caught.value.statement, con.get("c")) == (1, 4, None)
+    assert (caught.value.statement, con.get("std::vector"), con.get("user::id"), con.get("c")) == (3, 1, None, None)
     printed = in_process(["run", str(write(tmp_path / "a.kvql", script)), ":memory:"], "")
-    assert printed.count("is used literally") == 1
+    assert printed.count("is not substituted") == 1
 
 
 @pytest.mark.long

@@ -87,8 +87,8 @@ def test_a_top_n_query_that_returns_nulls_gets_a_notice(con, tmp_path, copies):
 
 @pytest.mark.parametrize("word", ["ANTI", "SEMI", "ASOF"])
 def test_an_unsupported_join_is_not_silently_an_inner_join(con, word):
-    [notice] = notices(con, f"SELECT g FROM 'f.csv' {word} JOIN 'f.csv' b USING (g)")
-    assert f"does not support {word} JOIN" in notice
+    with pytest.raises(kvql.ProgrammingError, match=f"{word} JOIN is not supported"):
+        con.execute(f"SELECT g FROM 'f.csv' {word} JOIN 'f.csv' b USING (g)")
     with pytest.raises(kvql.Error) as caught:
         con.execute(f"SELECT g FROM 'f.csv' a {word} JOIN 'f.csv' b USING (g)")
     assert f"instead of a {word} JOIN b" in caught.value.hint

@@ -91,6 +91,6 @@ def test_a_first_try_gets_one_hint_everywhere(text: str, meant: str) -> None:
 
 
 def test_an_option_that_is_read_as_a_comment() -> None:
-    assert "HINT: write UPSERT k 'v' TTL 60s\n" in typed(":memory:", "PUT k v --ttl=60")
+    assert "write PUT k v TTL 60s\n" in typed(":memory:", "PUT k v --ttl=60")
     assert "\nSELECT * FROM main WHERE key ^= 'a'\n key | value\n" in typed(":memory:", "PUT ab 1; GET a --prefix")
     assert "HINT" not in typed(":memory:", "PUT k ' --ttl=60' --revised")

@@ -187,7 +187,7 @@ def test_deleting_a_pattern_is_previewed_first(filled: Prompt, command: str) -> 
         ("watch --prefix user:", "WATCH main WHERE key ^= 'user:'"),
         ("kv put -base64 new hello", ""),
         ("GET logo > logo.png", "GET logo \\| cat > logo.png"),
-        ("put a 1 --ttl 60", "UPSERT a 1 TTL 60s"),
+        ("put a 1 --ttl 60", "PUT a 1 TTL 60s"),
         ("DBSIZE; SELECT 2", "USE db2"),
         ("SELECT 2", ""),
         ("GET none", ""),
@@ -246,10 +246,10 @@ def test_an_unsupported_option_is_refused(filled: Prompt, option: str) -> None:
     assert cells(filled, "HAS new") == "new true"
 
 
-def test_a_script_still_reads_an_option_as_a_comment(filled: Prompt) -> None:
+def test_a_script_refuses_an_option_too(filled: Prompt) -> None:
     Path("put.kvql").write_text("put new 1 --ignore-lease")
-    assert "--ignore-lease had no effect" in filled.run("\\i put.kvql")
-    assert cells(filled, "HAS new") == "new true"
+    assert "--ignore-lease would have no effect" in filled.run("\\i put.kvql")
+    assert cells(filled, "HAS new") == "new false"
 
 
 @pytest.mark.parametrize("command", ["kv put -cas -modify-index=0 greeting hi", "MSETNX new 1 greeting hi"])
@@ -281,9 +281,12 @@ def test_only_the_exports_of_consul_are_decoded(filled: Prompt, records: str, ex
     assert cells(filled, "GET visits") == f"visits {expected}"
 
 
-def test_storing_the_name_of_a_file_gets_a_notice(filled: Prompt) -> None:
-    assert "NOTICE" not in filled.run("put handle @ann")
-    assert "not the contents of the file" in filled.run("put cert @a.csv")
+def test_storing_the_name_of_a_file_is_refused(filled: Prompt) -> None:
+    Path("cert").write_text("x")
+    assert "ERROR" not in filled.run("put handle @ann")
+    for word in ("@a.csv", "@cert"):
+        assert "@ does not read a file" in filled.run(f"put cert {word}")
+    assert "ERROR" not in filled.run("put cert '@cert'")
 
 
 @pytest.mark.parametrize("text", ["KEYS config/*", "GET config/*", "SHOW KEYS LIKE config/*;", "DEL a/*/b"])

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.functions import Volatility
-from kvql.language.names import CLOCKS, OTHER_JOINS, exact, short, sql_path, sql_table
-from kvql.result import Notice, WarningNotice
+from kvql.language.names import CLOCKS, exact, short, sql_path, sql_table
+from kvql.result import WarningNotice
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import INTEGER_MAX
@@ -132,9 +132,6 @@ class ClauseBinder:
             query = query._replace(sources=())
         self._bases = _Bases.of(query)
         self._group, self._names = From(queries, index, query, self._bases.sources, nest, outer).bound()
-        for member in self._names.members[:-1]:
-            if member.name.upper() in OTHER_JOINS:
-                self._note_join_word(member.name.upper())
         self._is_grouped = _has_groups(command) or _has_aggregate([*_listed(command), command.qualify])
         self._items: list[Named] = []
         self._volatile: list[tuple[pb.Expression, Node]] = []
@@ -158,13 +155,6 @@ class ClauseBinder:
         ):
             column = self._binder.bind(encoding.column(expiry_column.PARTS), 0, self._names)
             self._items.append((expiry_column.COLUMN.name, column))
-
-    def _note_join_word(self, word: str) -> None:
-        """Point out that ``a ANTI JOIN b`` is an inner join, in which ``a`` has the alias ANTI."""
-        message = f"{word} was interpreted as a table alias, because KVQL does not support {word} JOIN"
-        notice = Notice(message, f"{OTHER_JOINS[word]}; if you meant an alias, choose a different name")
-        if notice not in self._context.builder.notes:
-            self._context.builder.notes.append(notice)
 
     def _has_no_sources(self, query: Query, outer: Names | None) -> bool:
         """Return whether a query lacks FROM, and does not read the namespace in use either."""

@@ -17,7 +17,7 @@ from kvql import errors
 from kvql.changes import Changes
 from kvql.errors import Error
 from kvql.language.names import counted, sql_table
-from kvql.result import Notice, Result
+from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Page
@@ -92,16 +92,6 @@ def suggest(call: Call, command: Command | pb.RestoreCommand, record: Namespace,
         error.hint = f"to update the {record.item_noun}s in several smaller commits, use UPDATE {table} SET … BATCHES"
     else:
         error.hint = f"to delete the {record.item_noun}s in several smaller commits, use DELETE FROM {table} … BATCHES"
-
-
-def alias_notices(call: Call, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand) -> list[Notice]:
-    """Return a notice for ``USING t BATCHES``, where the word is an alias. Before WHERE, it cannot be the clause."""
-    if command.HasField("where") or not call.dialect.reports_slips:
-        return []
-    if not any(source.alias.lower() == "batches" for source in command.sources):
-        return []
-    hint = "BATCHES is not supported with FROM or USING; if you meant it as an alias, choose another name"
-    return [Notice("BATCHES was interpreted as a table alias, so the statement is not split into batches", hint)]
 
 
 def shown(command: Command | pb.RestoreCommand) -> str:

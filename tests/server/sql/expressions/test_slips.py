@@ -236,7 +236,7 @@ def test_a_hint_does_not_show_the_inside_of_a_view(con: kvql.Connection) -> None
 
 def test_the_page(con: kvql.Connection) -> None:
     page = (Path(__file__).parents[4] / "docs/reference/slips.md").read_text(encoding="utf-8")
-    _, loud, quiet, _ = page.split("\n## ")
+    _, loud, quiet, *_ = page.split("\n## ")
     con.execute("DELETE a, b")
     con.execute("PUT " + ", ".join(re.findall(r"`(\w+ \{.*?\})`", loud)))
     examples = re.findall(r"\| `(.*?)` \| `(.*?)` \|", loud)
@@ -337,15 +337,3 @@ def test_the_dict_is_quiet() -> None:
 def test_a_hint_loses_no_clause(text: str) -> None:
     request = compile_statement(kvql.parse(text)[0])
     assert compile_statement(kvql.parse(kvql.unparse(statement_of(request, None)))[0]) == request
-
-
-@pytest.mark.parametrize(
-    "write", ["DELETE FROM main USING t", "UPDATE main SET value = 2 FROM t", "DELETE FROM main USING t, (SELECT 1)"]
-)
-def test_batches_as_an_alias_gets_a_notice(write: str) -> None:
-    with kvql.connect(":memory:", autocommit=True) as con:
-        con.executescript("PUT a 1; CREATE TABLE t AS SELECT 1 AS n")
-        assert not con.execute(f"{write} batches WHERE n = 0").notices
-        cursor = con.execute(f"{write} BATCHES")
-        assert cursor.rowcount == 1
-        assert "BATCHES was interpreted as a table alias" in cursor.notices[0].message

@@ -233,7 +233,6 @@ async def change(
         return some.result(count)
     result = made.result()
     result.notices = expressions.notices(made.builder)
-    result.notices += batches.alias_notices(call, command)
     await correct_hints(transaction, call, made.namespace, result.notices)
     if made.assignments is not None and made.assignments.new_fields.missing:
         result.notices += made.assignments.new_fields.notices()
