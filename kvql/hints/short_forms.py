@@ -65,7 +65,7 @@ _SETTING: Final = re.compile(
     r"|(?:ROLE|SESSION|LOCAL|TRANSACTION|CONSTRAINTS|SCHEMA|NAMES|TIME)\b)"
 )
 _KEYWORDS: Final = frozenset(
-    {"FROM", "WHERE", "AS", "LIKE", "IN", "TTL", "COMMENT", "LIMIT", "KEY", "SET", "INTO", "TO"}
+    {"FROM", "WHERE", "AS", "LIKE", "IN", "TTL", "COMMENT", "LIMIT", "KEY", "SET", "INTO", "TO", "IF"}
 )
 
 

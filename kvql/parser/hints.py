@@ -286,6 +286,13 @@ def _list_of_keys(m: Mistake) -> str | None:
     return None
 
 
+def _short_form(m: Mistake) -> str | None:
+    # imported only here, because the editor loads this module for its colours
+    from kvql.parser import short_form_hints as rules
+
+    return rules.hash_comment(m) or rules.concatenation(m) or rules.existence_condition(m)
+
+
 def _short_form_words(m: Mistake) -> str | None:
     """Explain which characters need quotes in a key or a value of PUT, GET and similar statements."""
     piece = m.piece
@@ -618,6 +625,7 @@ def _final_members(m: Mistake) -> str | None:
 
 _RULES: Final[tuple[Callable[[Mistake], str | None], ...]] = (
     _final_members,
+    _short_form,
     clauses.percent_placeholder,
     clauses.other_join,
     clauses.replaced_table,

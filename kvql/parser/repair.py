@@ -47,6 +47,7 @@ _SHOWN_MAX: Final = 40
 
 _OPENING: Final = "([{"
 _CLOSING: Final = ")]}"
+_OPERATOR_SIGNS: Final = "|+-*/%=<>#"
 _REPLACEMENTS: Final = {
     ",": ("AND", ":"),
     ".": (",",),
@@ -298,6 +299,8 @@ def _is_misread(statement: str, tokens: list[Seen], at: int, new: str) -> bool:
         is_near = -2 <= index - middle <= 2
         if token.term in KEYWORDS:
             continue
+        if is_near and NAMES[token.term] == "BAREWORD" and not word.strip(_OPERATOR_SIGNS):  # as in PUT k ||, a b
+            return True
         if word == "WHERE" or (is_near and word in _STRUCTURAL) or (index == middle and new.isalpha()):
             return True
         if is_near and NAMES[token.term] in _ALIASES and word in KEYWORDS.values():  # as in FROM t FORMAT csv

@@ -51,3 +51,7 @@ class Proposal(str):
     @classmethod
     def use(cls, statement: str) -> Proposal:
         return cls.of(f"use {statement}", statement)
+
+
+class FinalProposal(Proposal):
+    """A proposal that is certain enough that no translation from another language should replace it."""

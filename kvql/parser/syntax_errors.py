@@ -17,7 +17,7 @@ from kvql.parser.hints import Mistake
 from kvql.parser.lalr_parser import Check
 from kvql.parser.matching import known
 from kvql.parser.open_quotes import runaway_quote
-from kvql.parser.spelling import Proposal
+from kvql.parser.spelling import FinalProposal, Proposal
 from kvql.parser.tables import END, ROWS, START_STATE, scans_words
 from kvql.parser.trace import possible, trace
 from kvql.span import Span
@@ -63,6 +63,8 @@ def explain(text: str, start: int, check: Check | None = None, postgres: bool = 
 
 def _with_hint(error: Error, hint: str | None) -> Error:
     error.hint = hint and str(hint)
+    if isinstance(hint, FinalProposal):
+        error.about(has_final_hint=True)
     return error.about(suggestion=hint.statement) if isinstance(hint, Proposal) else error
 
 
