@@ -41,7 +41,7 @@ from kvql.compiler import Given
 from kvql.errors import Error
 from kvql.mapping.aio_store import Store
 from kvql.mapping.coding import coding_for
-from kvql.mapping.options import AioOptions, take_value_limit, warn_of_unused
+from kvql.mapping.options import AioOptions, refuse_unused, take_value_limit
 from kvql.mapping.values import Coder
 from kvql.protocol.origin import first_claims
 from kvql.result import Result as _Raw
@@ -416,7 +416,7 @@ def open(
 
     async def opening() -> Store[Any]:
         parsed = parse_target(target)
-        warn_of_unused(parsed, options)
+        refuse_unused(parsed, options)
         max_value_bytes = take_value_limit(parsed, options)
         with options_of("kvql.aio.open", options):
             connection = await connect(

@@ -22,7 +22,7 @@ from kvql.cache.invalidation import StaleKeys, delete_keys, seen_revision, try_t
 from kvql.cache.namespace import is_loss
 from kvql.cache.store import Cache as Pairs
 from kvql.mapping.coding import pickled, unpickled
-from kvql.mapping.options import warn_of_no_effect
+from kvql.mapping.options import no_effect
 from kvql.mapping.pairs import catch_up
 from kvql.transport.target import parse_target
 from kvql.values.limits import INTEGER_MAX, INTEGER_MIN
@@ -50,7 +50,7 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
             self._options.setdefault("namespace", "django")
         for name in ("MAX_ENTRIES", "CULL_FREQUENCY"):
             if self._options.pop(name, None) is not None:
-                warn_of_no_effect(name, "in kvql.django.Cache; set max_bytes instead")
+                raise no_effect(name, "in kvql.django.Cache; set max_bytes instead")
         self._settings = repr((location, sorted(self._options.items())))
         self.__stale = _stale_keys.setdefault(self._settings, StaleKeys())
 

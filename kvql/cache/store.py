@@ -27,7 +27,7 @@ from kvql.dbapi import Attempts, Connection
 from kvql.language.names import in_quotes
 from kvql.mapping.backend import Backend
 from kvql.mapping.coding import PICKLE, Coding, Holder, Place, coding_for
-from kvql.mapping.options import CacheOptions, warn_of_no_effect, warn_of_unused
+from kvql.mapping.options import CacheOptions, no_effect, refuse_unused
 from kvql.mapping.store import Store
 from kvql.mapping.values import Coder, K, V, duration, pattern_of
 from kvql.pool import ConnectionPool
@@ -103,16 +103,17 @@ class Cache(Store[V, K]):
         floats: bool = False,
         **options: Any,
     ) -> None:
-        coding_for(type, encoder, decoder, pickle=pickle, floats=False)  # fail before a folder is created
+        coding_for(type, encoder, decoder, pickle=pickle, floats=floats)  # fail before a folder is created
         self._max_bytes = _checked_size(max_bytes)
         if "max_size" in options and max_bytes is None:
-            warn_of_no_effect(
+            raise no_effect(
                 "max_size",
-                "on the size of the cache, only on the number of connections; use max_bytes to limit the size",
+                "on the size of the cache, only on the number of connections; "
+                "use max_bytes to limit the size, with or without max_size",
             )
         if options.pop("max_value_bytes", None) is not None:
-            warn_of_no_effect("max_value_bytes", "on a cache, which allows values of up to 16 MiB")
-        warn_of_unused(parse_target(target), options)
+            raise no_effect("max_value_bytes", "on a cache, which allows values of up to 16 MiB")
+        refuse_unused(parse_target(target), options)
         url_namespace = None if namespace else parse_target(target).namespace
         namespace = namespace or url_namespace or "cache"
         if os.fspath(target) == MEMORY:
@@ -190,8 +191,8 @@ class Cache(Store[V, K]):
                 self._rows("HAS ?", ["any"], writes=False)
         return super().transaction(read_only=read_only, retries=retries)
 
-    def _remove_pair(self, key: K, returned: str) -> list[Row]:
-        rows = super()._remove_pair(key, returned)
+    def _remove_pair(self, key: K, returned: str, condition: str = "") -> list[Row]:
+        rows = super()._remove_pair(key, returned, condition)
         if isinstance(key, SpeltKey):
             delete = f"DELETE FROM {self._name} WHERE key"
             rows += self._value_rows(f"{delete} = ? RETURNING {returned}", [key.usual])

@@ -63,6 +63,7 @@ _ON_CONFLICT: Final = ("keep later", "merge", "do nothing", "do update")
 _REMOVALS: Final = ("DELETE", "EXPIRE")
 _ADD: Final = "INSERT ({0}, {1}) VALUES (?, ?) ON CONFLICT DO NOTHING RETURNING {2}"
 _ADD_WITH_TTL: Final = "INSERT ({0}, {1}, key.ttl) VALUES (?, ?, ?) ON CONFLICT DO NOTHING RETURNING {0}"
+_IS_COLLECTION: Final = "(key.type IN ('LIST', 'SET', 'ZSET', 'HASH', 'STREAM'))"
 _INCR: Final = (
     "INSERT (key, value, key.ttl) VALUES (?, ?, ?) "
     "ON CONFLICT DO UPDATE SET value = coalesce(value, 0) + EXCLUDED.value "
@@ -290,8 +291,8 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         """Remove a pair, and return whether it existed."""
         return bool(await self._remove_pair(key, self.__key_column))
 
-    async def _remove_pair(self, key: K, returned: str) -> list[Row]:
-        statement = f"DELETE FROM {self._name} WHERE {self.__key_column} = ? RETURNING {returned}"
+    async def _remove_pair(self, key: K, returned: str, condition: str = "") -> list[Row]:
+        statement = f"DELETE FROM {self._name} WHERE {self.__key_column} = ?{condition} RETURNING {returned}"
         return await self._value_rows(statement, [self._stored_key(key)])
 
     async def ttl(self, key: K) -> timedelta | None:
@@ -339,7 +340,10 @@ class AsyncPairs(ABC, OfTypes[V, K]):
     @overload
     async def pop(self, key: K, default: V | T) -> V | T: ...
     async def pop(self, key: K, default: Any = MISSING) -> Any:
-        """Remove a pair and return its value. If several clients pop the same key, only one gets the value."""
+        """Remove a pair and return its value. If several clients pop the same key, only one gets the value.
+
+        If the key holds a collection, this raises an error. Use ``pull`` or ``delete`` instead.
+        """
         if self._has_decoder:  # the pair must stay if the decoder fails
             values = await self.__decode_and_remove(key) if self._kvql_would_postpone_handlers() else []
             values = values or await self._kvql_atomically(lambda _: self._take(key))
@@ -370,12 +374,13 @@ class AsyncPairs(ABC, OfTypes[V, K]):
 
     async def _take(self, key: K) -> list[V]:
         text = self._stored_key(key)
-        rows = await self._remove_pair(key, self.__value_column)
-        if rows and resembles_summary(to_python(rows[0][0])):
-            emit(
-                errors.ResultWarning(
-                    f"pop() deleted the whole collection {shorten(text)}; use pull() to remove one value"
-                )
+        rows = await self._remove_pair(key, self.__value_column, f" AND NOT {_IS_COLLECTION}")
+        find_collection = f"SELECT 1 FROM {self._name} WHERE {self.__key_column} = ? AND {_IS_COLLECTION}"
+        if not rows and await self._rows(find_collection, [text], writes=False):
+            raise errors.error(
+                errors.WRONG_OBJECT,
+                f"pop() cannot return the members of the collection {shorten(text)}",
+                hint="to remove one value from a list, use pull(); to delete the whole collection, use delete()",
             )
         return [self._value_for(text, value) for (value,) in rows]
 
@@ -486,6 +491,9 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         The pairs are sorted by key, unless you pass ``order_by``. Write that as you would after ORDER BY, for example
         ``"total DESC, name"``. Ties are sorted by key. Like the condition, it is SQL, so never build it from untrusted
         input. With ``order_by``, all results are read into memory at once, from one snapshot.
+
+        SQL can't see the fields of a pickled value, or of one that ``encoder`` has turned into a string, so a condition
+        on such fields raises an error.
         """
         if not isinstance(condition, str):
             raise TypeError(f"condition must be str, not {type(condition).__name__}")
@@ -502,7 +510,26 @@ class AsyncPairs(ABC, OfTypes[V, K]):
             rows = self.__sorted(where, parameters, order_by, limit)
         else:
             raise TypeError(f'order_by must be str, such as "total DESC", not {type(order_by).__name__}')
+        is_pickled = self._value_encoding == PICKLE
+        if is_pickled or (self._encode is not unchanged and not self._value_encoding):
+            from kvql.mapping.encoded_values import reads_contents, unreadable
+
+            if reads_contents(condition, order_by, is_pickled=is_pickled):
+                if is_pickled:
+                    raise unreadable(is_pickled=True)
+                rows = self.__if_documents(rows)
         return ((self._listed_key(key), self._value_for(key, value)) async for key, value in rows)
+
+    async def __if_documents(self, rows: AsyncIterator[Row]) -> AsyncIterator[Row]:
+        """Yield the rows, unless the encoder has stored only strings or bytes, which have no fields."""
+        from kvql.mapping.encoded_values import unreadable
+
+        probe = "SELECT 1 WHERE key.type IN ({}) LIMIT 1"
+        has_documents = await self._rows(probe.format("'JSON'"), writes=False)
+        if not has_documents and await self._rows(probe.format("'TEXT', 'BYTES'"), writes=False):
+            raise unreadable(is_pickled=False)
+        async for row in rows:  # noqa: RUF100, UP028 - the version for tasks cannot use ``yield from``
+            yield row
 
     async def __sorted(self, condition: str, parameters: Given, order: str, limit: int | None) -> AsyncIterator[Row]:
         """Read with one statement. With pages, a write between two of them could repeat or skip a pair."""
@@ -573,8 +600,10 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         from kvql._async.upserts import upsert_all
 
         if "ttl" in more and not (type(other) is tuple and not other):  # update(ttl=1) can only mean a key
-            message = 'update() stores a key called "ttl", and sets no time to live'
-            emit(errors.ResultWarning(f"{message}; to let pairs expire, call set(key, value, ttl=…) for each one"))
+            raise TypeError(
+                "update() does not accept a time to live; to let pairs expire, call set(key, value, ttl=…) for each "
+                'one, and to store a key called "ttl", put it in the mapping'
+            )
         if isinstance(other, AsyncPairs):
             other = [item async for item in other._items()]  # noqa: RUF100, C416 - a call of list cannot await
         pairs = dict(other).items() if hasattr(other, "keys") else other
@@ -712,7 +741,7 @@ async def _exactly(connection: AsyncConnection, read: Callable[..., Awaitable[T]
 
 def _warn_of_absent_fields(notices: Iterable[Notice]) -> None:
     """Explain an empty or unsorted result of ``find``. The objects can have a field that their stored values lack."""
-    hint = "SQL cannot see the Python default of a new field, or the contents of a pickled value"
+    hint = "SQL cannot see the Python default of a new field"
     absent = [one for one in notices if one.reason == Reason.ABSENT_FIELD and one.severity == "NOTICE"]
     warn([Notice(one.message, hint, errors.DOUBT) for one in absent])
 

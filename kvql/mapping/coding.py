@@ -7,7 +7,7 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvql import errors
-from kvql.mapping.options import warn_of_no_effect
+from kvql.mapping.options import no_effect
 from kvql.mapping.values import Coder, check_coders, decoder_for, unchanged
 from kvql.support.imports import load
 from kvql.values import from_python
@@ -95,7 +95,7 @@ def coding_for(kind: Any, encoder: Coder | None, decoder: Coder | None, *, pickl
     if encoder or decoder or (pickle and kind is not None):
         raise TypeError("type=, pickle=True and encoder=/decoder= are mutually exclusive")
     if floats:
-        warn_of_no_effect("floats", "with type= or pickle=True")
+        raise no_effect("floats", "with type= or pickle=True")
     if pickle:
         return Coding(pickled, unpickled, PICKLE)
     converter = load("kvql.mapping.typed").Converter(kind)

@@ -1,4 +1,4 @@
-"""The options of ``kvql.open``, ``kvql.aio.open`` and ``kvql.Cache``: their types, and warnings for useless ones."""
+"""The options of ``kvql.open``, ``kvql.aio.open`` and ``kvql.Cache``: their types, and errors for useless ones."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from typing import Any, TypedDict
 from kvql import errors
 from kvql.client.opening import ConnectOptions, PoolOptions
 from kvql.mapping.values import Coder
-from kvql.support.warning import emit
 from kvql.transport.target import Target
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 
@@ -54,15 +53,15 @@ def take_value_limit(target: Target, options: dict[str, Any]) -> int | None:
     return size
 
 
-def warn_of_no_effect(option: str, reason: str) -> None:
-    emit(errors.ResultWarning(f"{option} has no effect {reason}"))
+def no_effect(option: str, reason: str) -> ValueError:
+    return ValueError(f"{option} has no effect {reason}")
 
 
-def warn_of_unused(target: Target, options: Mapping[str, Any]) -> None:
-    """Warn of the options of a connection that this kind of target ignores."""
+def refuse_unused(target: Target, options: Mapping[str, Any]) -> None:
+    """Raise ValueError for an option of a connection that this kind of target would ignore."""
     if target.kind in ("folder", "memory"):
         for name in ("user", "password", "ca", "insecure"):
             if options.get(name):
-                warn_of_no_effect(name, "without a server")
+                raise no_effect(name, "without a server")
     if target.kind == "memory" and options.get("sync", "always") != "always":
-        warn_of_no_effect("sync", "on :memory:")
+        raise no_effect("sync", "on :memory:")

@@ -27,7 +27,7 @@ from kvql.hosts import greenlets, signals
 from kvql.language.names import in_quotes
 from kvql.mapping.backend import Backend
 from kvql.mapping.coding import coding_for
-from kvql.mapping.options import OpenOptions, ValueOptions, take_value_limit, warn_of_no_effect, warn_of_unused
+from kvql.mapping.options import OpenOptions, ValueOptions, no_effect, refuse_unused, take_value_limit
 from kvql.mapping.pairs import Pairs
 from kvql.mapping.values import MISSING, Coder, K, V, checked_namespace, checked_prefix, unchanged
 from kvql.pool import ConnectionPool
@@ -141,15 +141,15 @@ def open(
             "use shelve.Shelf(kvql.open(folder, any_keys=True), writeback=True)"
         )
     limits = checked_options(max_stale, max_bytes)
-    coding_for(type, encoder, decoder, pickle=pickle, floats=False)  # fail before a folder is created
+    coding_for(type, encoder, decoder, pickle=pickle, floats=floats)  # fail before a folder is created
     if not replica and max_bytes != MAX_BYTES:
-        warn_of_no_effect("max_bytes", "without replica=True; to limit the data, use kvql.Cache")
+        raise no_effect("max_bytes", "without replica=True; to limit the data, use kvql.Cache")
     if not replica and max_stale is not None:
-        warn_of_no_effect("max_stale", "without replica=True")
+        raise no_effect("max_stale", "without replica=True")
     namespace = namespace or parse_target(target).namespace or "main"
     if os.fspath(target) == MEMORY:
         options.setdefault("max_size", 1)
-    warn_of_unused(parse_target(target), options)
+    refuse_unused(parse_target(target), options)
     max_value_bytes = take_value_limit(parse_target(target), options)
     with options_of("kvql.open", options):
         pool = ConnectionPool(target, namespace=namespace, autocommit=True, **options)

@@ -148,14 +148,15 @@ def test_each_refusal_names_the_option_that_helps(target, opened):
     "options",
     [{"max_bytes": 1000}, {"max_stale": 1}, {"floats": True, "type": int}, {"password": "x"}, {"sync": "interval"}],
 )
-def test_an_option_without_an_effect_warns(options):
-    with pytest.warns(kvql.ResultWarning, match=f"{next(iter(options))} has no effect"):
+def test_an_option_without_an_effect_is_refused(options):
+    with pytest.raises(ValueError, match=f"{next(iter(options))} has no effect"):
         kvql.open(":memory:", **options).close()
 
 
 def test_max_size_is_not_the_size_of_a_cache(tmp_path):
-    with pytest.warns(kvql.ResultWarning, match="use max_bytes"):
+    with pytest.raises(ValueError, match="use max_bytes"):
         kvql.Cache(tmp_path, max_size=5).close()
+    kvql.Cache(tmp_path, max_size=5, max_bytes="10MB").close()
 
 
 def test_a_tuple_warns_that_it_changes():

@@ -329,9 +329,15 @@ def test_a_collection_is_not_an_object_with_its_defaults():
         assert store.setdefault("a", alike("set", 3)) == alike("set", 3)
 
 
-@pytest.mark.parametrize("options", [{"type": Order}, {"pickle": True}])
-def test_find_reports_a_field_that_is_not_stored(options):
-    with kvql.open(":memory:", **options) as store:
+def test_find_refuses_a_field_of_pickled_values():
+    with kvql.open(":memory:", pickle=True) as store:
+        store["a"] = Order(Decimal(1))
+        with pytest.raises(kvql.ProgrammingError, match="cannot look inside pickled values"):
+            store.find("urgency = ?", [1])
+
+
+def test_find_reports_a_field_that_is_not_stored():
+    with kvql.open(":memory:", type=Order) as store:
         store["a"] = Order(Decimal(1))
         with pytest.warns(kvql.ResultWarning, match="no row has a field urgency"):
             assert not list(store.find("urgency = ?", [1]))

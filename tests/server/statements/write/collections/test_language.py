@@ -119,8 +119,9 @@ def test_waiting_threads_leave_a_connection_for_the_push():
         wait_until(lambda: len(store._pool._waiters) == 3)
         store.push("q", 1, 2, 3, 4)
         assert sorted(one.result() for one in pulls) == [1, 2, 3]
-        with pytest.warns(kvql.ResultWarning, match="pull"):
+        with pytest.raises(kvql.Error, match="cannot return the members"):
             store.pop("q")
+        assert store.pull("q") == 4
         with pytest.raises(ValueError, match="negative"):
             store.pull("q", timeout=-1)
 
