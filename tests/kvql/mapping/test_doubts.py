@@ -1,5 +1,6 @@
-"""Calls that work as documented, but probably not as intended, give a warning and keep their results."""
+"""Calls that would probably not work as intended raise an error or give a warning."""
 
+import json
 import warnings
 from contextlib import closing
 
@@ -15,10 +16,45 @@ def store():
         yield made
 
 
-def test_update_warns_that_ttl_is_a_key(store):
-    with pytest.warns(kvql.ResultWarning, match='a key called "ttl"') as caught:
+def test_update_refuses_a_ttl(store):
+    with pytest.raises(TypeError, match='a key called "ttl"'):
         store.update({"b": 1}, ttl=60)
-    assert (caught[0].filename, store["ttl"], store.ttl("b")) == (__file__, 60, None)
+    assert ("b" in store, "ttl" in store) == (False, False)
+
+
+@pytest.mark.parametrize("options", [{}, {"pickle": True}, {"type": int}])
+def test_pop_refuses_a_collection(options):
+    with kvql.open(":memory:", **options) as store:
+        store.push("q", 1, 2)
+        store["n"] = 3
+        with store.transaction():
+            with pytest.raises(kvql.Error, match="cannot return the members"):
+                store.pop("q", None)
+            assert (store.pop("n"), store.pop("n", None)) == (3, None)
+        assert store.pull("q") == 1
+        assert store.delete("q")
+
+
+@pytest.mark.parametrize("options", [{"pickle": True}, {"encoder": json.dumps, "decoder": json.loads}])
+@pytest.mark.parametrize(
+    ("condition", "order"), [("age > 10", None), ("value ->> 'age' = '31'", None), ("true", "age DESC")]
+)
+def test_find_refuses_the_fields_of_encoded_values(options, condition, order):
+    with kvql.open(":memory:", **options) as store:
+        store["ann"] = {"age": 31}
+        with pytest.raises(kvql.Error, match=r"find\(\) cannot"):
+            list(store.find(condition, order_by=order))
+        assert list(store.find("key LIKE 'a%' AND key.ttl IS NULL", order_by="key DESC")) == [("ann", {"age": 31})]
+
+
+def test_find_reads_what_it_can_of_encoded_values():
+    with kvql.open(":memory:", encoder=json.dumps, decoder=json.loads) as store:
+        assert list(store.find("age > 10")) == []
+        store["ann"] = {"age": 31}
+        assert list(store.find("(value::jsonb).age > 10")) == [("ann", {"age": 31})]
+    with kvql.open(":memory:", encoder=dict, decoder=dict) as store:
+        store["ann"] = {"age": 31}
+        assert list(store.find("age > 10")) == [("ann", {"age": 31})]
 
 
 @pytest.mark.parametrize(("condition", "parameters"), [("key = ?", [2]), ("KEY IN ('x', :n)", {"n": 2})])
@@ -38,12 +74,12 @@ def test_other_calls_give_no_warning(store):
 def test_an_update_that_turns_json_text_into_a_document_says_how_to_keep_the_string():
     update = """UPDATE main SET value = jsonb_set(value::jsonb, '{plan}', '"pro"') WHERE key = ?"""
     with closing(kvql.connect(":memory:", autocommit=True)) as con:
-        for number in range(10):  # a prepared statement gives the notice too
+        for number in range(10):  # a prepared statement is refused too
             con.execute("PUT ? ?", [f"k{number}", '{"plan": "free"}'])
-            with pytest.warns(kvql.SlipWarning, match="replaces JSON text with a document in 1 pair"):
-                [notice] = con.execute(update, [f"k{number}"]).notices
-        con.execute("""UPSERT k9 '{"plan": "free"}', plain 'text'""")
-        assert not con.execute(notice.hint).notices
+            with pytest.raises(kvql.Error, match="contains JSON, and would be replaced with a document") as caught:
+                con.execute(update, [f"k{number}"])
+        con.execute("PUT plain 'text'")
+        assert not con.execute(caught.value.hint.rpartition("write ")[2]).notices
         assert con.execute("GET k9").fetchall() == [("k9", '{"plan": "pro"}')]
         assert not con.execute("UPDATE main SET value = {} WHERE key = 'plain'").notices
 
@@ -51,9 +87,9 @@ def test_an_update_that_turns_json_text_into_a_document_says_how_to_keep_the_str
 def test_the_hint_does_not_suggest_a_statement_that_would_turn_documents_into_strings():
     with closing(kvql.connect(":memory:", autocommit=True)) as con:
         con.execute("PUT a ?, b ?", ['{"plan": "free"}', {"plan": "free"}])
-        with pytest.warns(kvql.SlipWarning, match="replaces JSON text with a document in 1 pair"):
-            [notice] = con.execute("""UPDATE main SET value = jsonb_set(value::jsonb, '{plan}', '"pro"')""").notices
-        assert notice.hint.endswith("exclude them with key.type = 'TEXT'")
+        with pytest.raises(kvql.Error, match="contains JSON") as caught:
+            con.execute("""UPDATE main SET value = jsonb_set(value::jsonb, '{plan}', '"pro"')""")
+        assert caught.value.hint.endswith("exclude other pairs with key.type = 'TEXT'")
 
 
 def test_the_hint_for_a_field_in_json_text_reads_that_field():

@@ -1,4 +1,4 @@
-"""A query that copies, ranks or searches stored pairs says so when its result is probably not what was meant."""
+"""A query that copies, ranks or searches stored pairs is refused or gets a notice if it is probably a mistake."""
 
 from __future__ import annotations
 
@@ -23,22 +23,23 @@ PUSH list needle, hay;
 USE main;
 """
 EXPIRY, NULLS, MEMBERS = "have an expiry time", "NULL sorts first", "not its members"
+REFUSED = "refused because of an expiry time"
 CASES = [
-    ("INSERT INTO other SELECT * FROM main", EXPIRY),
-    ("INSERT INTO other SELECT 'new:' || key, upper(value) FROM main WHERE key LIKE 'old:%'", EXPIRY),
-    ("INSERT INTO other SELECT * FROM (SELECT * FROM main) AS s", EXPIRY),
+    ("INSERT INTO other SELECT * FROM main", REFUSED),
+    ("INSERT INTO other SELECT 'new:' || key, upper(value) FROM main WHERE key LIKE 'old:%'", REFUSED),
+    ("INSERT INTO other SELECT * FROM (SELECT * FROM main) AS s", REFUSED),
     (
         "INSERT INTO other SELECT * FROM main WHERE key = 'old:1' UNION ALL SELECT * FROM main WHERE key = 'old:2'",
-        EXPIRY,
+        REFUSED,
     ),
-    ("WITH s AS (SELECT * FROM main) INSERT INTO other SELECT * FROM s", EXPIRY),
-    ("WITH s AS (DELETE FROM main WHERE key ^= 'old:' RETURNING *) INSERT INTO other SELECT * FROM s", EXPIRY),
+    ("WITH s AS (SELECT * FROM main) INSERT INTO other SELECT * FROM s", REFUSED),
+    ("WITH s AS (DELETE FROM main WHERE key ^= 'old:' RETURNING *) INSERT INTO other SELECT * FROM s", REFUSED),
     (
         "INSERT INTO other SELECT a.key, b.value FROM main a LEFT JOIN main b ON b.key = 'old:' || right(a.key, 1)",
-        EXPIRY,
+        REFUSED,
     ),
-    ("INSERT INTO spare SELECT * FROM tokens", EXPIRY),
-    ("CREATE TABLE backup AS SELECT * FROM main", EXPIRY),
+    ("INSERT INTO spare SELECT * FROM tokens", REFUSED),
+    ("CREATE TABLE backup AS SELECT * FROM main", REFUSED),
     ("EXPORT (SELECT * FROM main) TO 'a.csv'", EXPIRY),
     ("INSERT INTO other SELECT * FROM main WHERE key ^= 'plain:'", None),
     ("INSERT INTO other SELECT * FROM main WHERE value IN ('c', 'd')", None),
@@ -78,7 +79,12 @@ def con(tmp_path: Path) -> Iterator[kvql.Connection]:
 
 
 def found(con: kvql.Connection, statement: str) -> list[str]:
-    cursor = con.execute(statement)
+    try:
+        cursor = con.execute(statement)
+    except kvql.DataError as e:
+        if EXPIRY not in e.message:
+            raise
+        return [REFUSED]
     if cursor.description:
         cursor.fetchall()
     return [kind for notice in cursor.notices for kind in (EXPIRY, NULLS, MEMBERS) if kind in notice.message]

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
+from kvql import errors
 from kvql.result import Notice, WarningNotice
 from kvql.support.patterns import lazy_pattern
 from kvql.v1 import kvql_pb2 as pb
@@ -42,9 +43,6 @@ _ASCII: Final = WarningNotice(
 _ZONE: Final = WarningNotice(
     "AT TIME ZONE treats a timestamp without a time zone as UTC, and converts it to local time in the given zone",
     "for a local time, include the offset, as in '2026-07-01 12:00+02'; if you mean UTC, add ::timestamptz",
-)
-_BLANK: Final = WarningNotice(
-    "the default '{}' is stored as an object, but other rows contain arrays", "to store an empty array, use '[]'"
 )
 _WITHOUT_ZONE: Final = lazy_pattern(r"[0-9-]{10}[T ][0-9:.]+")
 
@@ -116,16 +114,20 @@ def at_zone(builder: Builder, zone: Item, time: Item) -> list[Item]:
     return [zone, time]
 
 
-def _beside_blank(value: Any, skipped: Skipped) -> Any:
+def _beside_blank(value: Any) -> Any:
     if is_array(value):
-        skipped.doubts[_BLANK] = _BLANK
+        raise errors.error(
+            errors.TYPE_MISMATCH,
+            "the default '{}' would be stored as an object, but the values are arrays",
+            hint="for an empty array, use [] instead; for an empty object, use {} without quotes",
+        )
     return value
 
 
 def stored(builder: Builder, item: Item) -> Item:
     """Return a new value, with a check for arrays if its default is ``'{}'``."""
     is_blank = item.type.origin is Origin.BLANK
-    return _wrapped(item, f"{builder.bind(_beside_blank)}({item.code}, skipped)") if is_blank else item
+    return _wrapped(item, f"{builder.bind(_beside_blank)}({item.code})") if is_blank else item
 
 
 def as_text(builder: Builder, operands: Sequence[Item]) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -110,12 +110,35 @@ class Watcher(Pass):
         """None if the rest of the plan has turned out not to need the notice."""
         self._is_sorted = is_sorted
 
+    def disable(self) -> None:
+        self.notice = None
+
     async def run(self) -> Batches:
         doubts = self.context.builder.skipped.doubts
         async for batch in self.inputs[0].batches():
             rows = batch.part(0, 1) if self._is_sorted else batch
             if self.notice and self.notice not in doubts and None in list(rows[self.slot]):
                 doubts[self.notice] = self.notice
+            yield batch
+
+
+class Guard(Pass):
+    """Passes its rows on, and raises an error if one of them has NULL in ``slot``."""
+
+    def __init__(self, source: Operator, slot: Slot, error: Callable[[], Exception]) -> None:
+        super().__init__(source, "", "", [slot])
+        self.slot = slot
+        self.is_enabled = True
+        self._error = error
+
+    def disable(self) -> None:
+        """Accept all rows, because the rest of the plan has turned out not to need the check."""
+        self.is_enabled = False
+
+    async def run(self) -> Batches:
+        async for batch in self.inputs[0].batches():
+            if self.is_enabled and None in list(batch[self.slot]):
+                raise self._error()
             yield batch
 
 

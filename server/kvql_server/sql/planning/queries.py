@@ -22,7 +22,7 @@ from kvql_server.sql.expressions.code_fragments import malformed
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, MEMBER_TYPE, OperandType
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.operators.base import Context
-from kvql_server.sql.operators.filter_limit_distinct import Append, Distinct, Side, Subtract, Watcher
+from kvql_server.sql.operators.filter_limit_distinct import Append, Distinct, Guard, Side, Subtract, Watcher
 from kvql_server.sql.operators.sources import Given, Named, Once, Recursion, Shared
 from kvql_server.sql.operators.subqueries import Subquery
 from kvql_server.sql.planning import selects
@@ -88,7 +88,7 @@ class Planner:
         """The indexes of the queries that have a plan."""
         self._shapes: dict[int, int] = {}
         self._texts: dict[bytes, int] = {}
-        self._expiry_watchers: list[Watcher] = []
+        self._expiry_watchers: list[Watcher | Guard] = []
         self._depth = 0
         self._repeats = 0
         """The number of subqueries around the query that is being planned."""

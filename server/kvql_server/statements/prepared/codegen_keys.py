@@ -8,7 +8,7 @@ from kvql.changes import of_table
 from kvql.protocol.codec import decode_values
 from kvql.support.stepping import step
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, sum_in
+from kvql.values import Json
 from kvql_server.catalog.auth import READ, WRITE
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Delete, Put
@@ -202,10 +202,8 @@ class ByKeys:
                 self._value(value, namespace if reads_old else None, record)
             else:
                 code.add(f"v = {code.hole(command, 'values', at)}")
-                if mode != PUT and len(values) == 1:  # a notice reports a calculation in quotes
-                    code.unless(f"type(v) is str and {code.bind(sum_in)}(v)")
-            if mode == UPDATE:  # a notice reports a document that becomes a scalar
-                code.unless("type(e.value) is Json and type(v) is not Json")
+                if mode == UPDATE:  # the string may be a mistake, see ``type_changes``
+                    code.unless("type(v) is str and type(e.value) is not str")
             facts = "facts" if reads_old else "''"
             code.add(f"writes.append(Put({self._storage}, k, {admit}(k, v, now, {mode != UPDATE}), {ends}, {facts}))")
         self._once_each(len(values))

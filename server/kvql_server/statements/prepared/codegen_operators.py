@@ -40,6 +40,7 @@ from kvql_server.sql.operators.filter_limit_distinct import (
     Compute,
     Distinct,
     Filter,
+    Guard,
     Limit,
     Pass,
     Subtract,
@@ -131,6 +132,10 @@ class Loops:
                 code.first.append(f"{is_due} = False")
                 code.add(f"if {operator.slot.variable} is None: {is_due} = True")
                 code.last.append(f"if {is_due} and {notice} not in notices: notices.insert(0, {notice})")
+                return slots
+            case Guard() if operator.is_enabled:
+                slots = self.each(operator.inputs[0])
+                code.unless(f"{operator.slot.variable} is None")
                 return slots
             case Pass():
                 return self.each(operator.inputs[0])

@@ -65,6 +65,7 @@ class Statements(ByKeys):
         code.unless(f"type(v) is {code.bind(Glued)}")
         if scope.namespace is not None:
             code.unless("v is None and (e is None or e.value is None)")
+            code.unless("e is not None and (type(e.value) is Json) != (type(v) is Json)")
             self._transaction.writes.record(lines_of(builder, expression, record.storage_of(scope.namespace)))
         if builder.paths:
             code.unless(f"type(v) is not Json or not {_all_found(builder.paths.values(), record)}")

@@ -61,7 +61,7 @@ async def run(function_of: Callable[[str | None], Statement], transaction: Trans
             written.before.setdefault(namespace, transaction.reading.decided(namespace))
             members = members_storage(transaction.storage(namespace))
             written.before.setdefault(members, transaction.reading.decided(members))
-        if query.HasField("write") and lost_expiry.notice_for(call) is not None:
+        if query.HasField("write") and lost_expiry.is_checked(call):
             own.tell_expiry = True  # RETURNING then has the expiry time as an extra column
         part = call.nested(own)
         sql_context(part).written = WritesInWith(written.rows, written.before, is_inside=True)

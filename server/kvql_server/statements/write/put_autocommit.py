@@ -8,14 +8,12 @@ from __future__ import annotations
 import copy
 from collections.abc import Iterable, Sequence
 from contextlib import closing
-from typing import Any
 
 from msgspec.structs import replace
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.result import Notice, Result
-from kvql.values import Json
 from kvql_server.catalog.records import NAMESPACE, Namespace, encode
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Duplicate, Put, Unchanged
@@ -33,7 +31,7 @@ from kvql_server.statements.write.put_decoding import (
     check,
     granted,
     invalid_everywhere,
-    note_replaced,
+    type_change_error,
 )
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import duplicate_error
@@ -104,8 +102,6 @@ class Batch:
         self.head_guards: list[base.Guard] = []
         self.failures: dict[int, Error] = {}
         self.notices: list[Notice] = []
-        self.replaced: dict[int, tuple[str, Json, Any]] = {}
-        """For each UPDATE that replaces a document by a scalar: the key, the document and the new value."""
         self.completed = 0
         self.pairs = 0
         self.line = statement_text.recorded(call) + call.call_line
@@ -225,12 +221,8 @@ class Batch:
         for index, error in self.failures.items():
             error.statement = index
         shown = [self.failures[index] for index in sorted(self.failures)[:ERRORS_MAX]]
-        notices = list(self.notices)
-        for index, change in self.replaced.items():
-            if index not in self.failures:
-                note_replaced(notices, self.call, *change)
         return Result(
-            notices=notices,
+            notices=list(self.notices),
             row_count=self.pairs,
             completed=self.completed,
             failed=len(self.failures),
@@ -349,6 +341,8 @@ async def _next_wave(batch: Batch, waiting: list[tuple[int, tuple[int, int]]]) -
             if None in entries:
                 at = entries.index(None)
                 batch.failures[index] = missing(keys[at], at + 1, UPDATE_HINT)
+            elif entries and entries[0] and (error := type_change_error(batch.call, run, first, entries[0].value)):
+                batch.failures[index] = error
             if index in batch.failures:
                 waiting.pop()
                 if run.stop:
@@ -361,9 +355,6 @@ async def _next_wave(batch: Batch, waiting: list[tuple[int, tuple[int, int]]]) -
             waiting.pop()
             taken.update(keys)
             pairs = list(zip(keys, run.values[first:last], entries, strict=True))
-            key, new, old = pairs[0]
-            if old is not None and type(old.value) is Json and type(new) is not Json:
-                batch.replaced[index] = key, old.value, new
             guards = tuple([Unchanged(storage, key, entry.revision) for key, _, entry in pairs if entry is not None])
             writes = tuple([Put(storage, k, value, entry.expires_at) for k, value, entry in pairs if entry is not None])
             commit = base.Transaction(guards, writes, user, comment, statements=batch.line, origin=batch.origin)

@@ -15,9 +15,8 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.language.names import exact, short
 from kvql.protocol.codec import JSON, decode_values, in_parts
-from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, literal, sum_in
+from kvql.values import Json, literal
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Namespace
 from kvql_server.model import validation
@@ -32,6 +31,12 @@ DEFAULT_TTL: Final = "default_ttl"
 in milliseconds."""
 
 PUT, UPDATE, UPSERT = pb.WRITE_MODE_PUT, pb.WRITE_MODE_UPDATE, pb.WRITE_MODE_UPSERT
+BOOLEAN_WORDS: Final = {
+    spelling: meaning
+    for word, meaning in {"true": True, "false": False, "yes": True, "no": False, "on": True, "off": False}.items()
+    for spelling in (word, word.upper(), word.title())
+}
+"""The strings that are probably meant as booleans if they replace one."""
 COUNTED_AS: Final[dict[int, str]] = {PUT: "inserted", UPDATE: "updated", UPSERT: "upserted"}
 """For each mode, the field of ``TableChanges`` that counts its pairs."""
 
@@ -56,6 +61,8 @@ class Run:
     """The declared fields that a Redis command has taken from a stored row."""
     facts: Sequence[str] = ()
     """The facts of each pair, unless all are simply set. Only a run of one statement has them."""
+    are_computed: Sequence[bool] = ()
+    """Whether each value has arrived as an expression. It is empty if none has."""
 
     @property
     def count(self) -> int:
@@ -106,7 +113,14 @@ class Run:
 
     def _with(self, start: int, end: int, sizes: list[int] | None) -> Run:
         """Return a run with some of the pairs, and with all clauses."""
-        return replace(self, keys=self.keys[start:end], values=self.values[start:end], sizes=sizes, not_computed={})
+        return replace(
+            self,
+            keys=self.keys[start:end],
+            values=self.values[start:end],
+            sizes=sizes,
+            not_computed={},
+            are_computed=self.are_computed[start:end],
+        )
 
 
 async def read(call: Call) -> Run:
@@ -150,7 +164,8 @@ def _read(call: Call, objects: Sequence[Json] | None) -> Run:
                 errors.INVALID, "UPDATE does not accept a TTL", hint="use EXPIRE to set a TTL, or PERSIST to remove one"
             )
     stop = call.request.on_error == pb.ON_ERROR_STOP
-    return Run(mode, keys, values, sizes, command.ttl_ms, stop, reads_old(command))
+    are_computed = [type(value) is pb.Expression for value in values] if command.values.expressions else ()
+    return Run(mode, keys, values, sizes, command.ttl_ms, stop, reads_old(command), are_computed=are_computed)
 
 
 # ── reading old values ────────────────────────────────────────────────────────────────────────────────────────────
@@ -167,20 +182,20 @@ def names_columns(expression: pb.Expression) -> bool:
 
 def reads_old(command: pb.WriteCommand) -> bool:
     """Return whether the command must read the old values of its pairs, as in ``UPDATE visits (value + 1)``."""
-    if command.mode == PUT:
-        return False
-    values = command.values
-    if values.expressions:
-        return any(map(names_columns, values.expressions))
-    return len(command.keys) == len(values.texts) == 1 and sum_in(values.texts[0]) is not None
+    return command.mode != PUT and any(map(names_columns, command.values.expressions))
 
 
-def note_replaced(notices: list[Notice], call: Call, key: str, old: Any, new: Any) -> None:
-    """Add a notice if UPDATE replaces a document by a scalar or NULL."""
-    if type(old) is Json and type(new) is not Json:
-        from kvql_server.sql.expressions.likely_mistakes import replaced
+def type_change_error(call: Call, run: Run, at: int, old: Any) -> Error | None:
+    """Return an error if UPDATE would replace the value ``old`` with a string that is evidently a mistake.
 
-        replaced.note_pair(notices, call, key, old, new)
+    ``at`` is the index of the pair. An expression, such as a string with a cast, is never such a mistake.
+    """
+    new = run.values[at]
+    if type(new) is not str or type(old) is str or (run.are_computed and run.are_computed[at]):
+        return None
+    from kvql_server.statements.write import type_changes
+
+    return type_changes.constant_error(call, run.keys[at], old, new) if call.request.HasField("write") else None
 
 
 # ── rules ─────────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -21,8 +21,8 @@ from kvql_server.statements.write.put_decoding import (
     access,
     check,
     compute,
-    note_replaced,
     read,
+    type_change_error,
 )
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED, UPSERTED
@@ -53,26 +53,24 @@ async def carry_out(transaction: Transaction, call: Call, run: Run) -> Result:
     if new:
         transaction.put(SYSTEM_NAMESPACE, NAMESPACE + namespace, encode(record), None)
     if not run.reads_old:
-        slips = await _write_all(transaction, call, run, namespace, record)
-        return Result(row_count=len(run.keys), completed=run.count, notices=slips)
+        await _write_all(transaction, call, run, namespace, record)
+        return Result(row_count=len(run.keys), completed=run.count)
     notices: list[Notice] = []
     # each statement must see the new values that the statements before it have written
     for index, bounds in enumerate(run.bounds()):
         statement = run.only(*bounds)
         from kvql_server.statements.write import read_modify_write
 
-        doubts = await read_modify_write.fill_in(transaction, call, statement, namespace, record.fields)
-        slips = await _write_all(transaction, call, statement, namespace, record, index)
-        notices += doubts or slips
+        notices += await read_modify_write.fill_in(transaction, call, statement, namespace, record.fields)
+        await _write_all(transaction, call, statement, namespace, record, index)
     return Result(row_count=len(run.keys), completed=run.count, notices=notices)
 
 
 async def _write_all(
     transaction: Transaction, call: Call, run: Run, namespace: str, record: Namespace, first: int = 0
-) -> list[Notice]:
+) -> None:
     """Write the pairs of several PUT, UPDATE or UPSERT statements. An error contains the index of its statement in the
-    message; ``first`` is the index of the first of these statements. Return the notices for slips."""
-    slips: list[Notice] = []
+    message; ``first`` is the index of the first of these statements."""
     await compute(call, run, transaction.time)
     olds: list[Any] = []
     if run.mode != PUT and record.constraints and any(one.kind == CHECK for one in record.constraints):
@@ -88,7 +86,7 @@ async def _write_all(
                 await transaction.writing.spill_ahead(AT_ONCE_MAX, call.work)
             if index in failures:
                 raise failures[index]
-            await _write_statement(transaction, call, run, namespace, start, end, slips)
+            await _write_statement(transaction, call, run, namespace, start, end)
             if (
                 transaction.has_checks and transaction.is_block and call.request.HasField("write")
             ):  # a Redis command may have more writes
@@ -99,7 +97,6 @@ async def _write_all(
         except Error as e:
             e.statement = first + index
             raise
-    return slips
 
 
 async def _put_objects(transaction: Transaction, call: Call, run: Run, namespace: str, expires_at: int | None) -> bool:
@@ -117,7 +114,7 @@ async def _put_objects(transaction: Transaction, call: Call, run: Run, namespace
 
 
 async def _write_statement(
-    transaction: Transaction, call: Call, run: Run, namespace: str, start: int, end: int, slips: list[Notice]
+    transaction: Transaction, call: Call, run: Run, namespace: str, start: int, end: int
 ) -> None:
     expires_at = call.expires_at(run.ttl_ms)
     if type(run.values) is not list and await _put_objects(transaction, call, run, namespace, expires_at):
@@ -149,7 +146,8 @@ async def _write_statement(
             if is_head(entry.value):
                 raise head_error(namespace, item)
             expires_at = entry.expires_at
-            note_replaced(slips, call, key, entry.value, run.values[at])
+            if error := type_change_error(call, run, at, entry.value):
+                raise error
         elif run.mode == PUT and await transaction.get(namespace, key) is not None:
             raise exists(key, item)
         facts = run.facts[at] if run.facts else ""

@@ -1,7 +1,8 @@
-"""The notices about lost expiry times, leading NULLs and summaries of collections don't appear on this port."""
+"""The notices about leading NULLs and summaries don't appear on this port, but lost expiry times are refused."""
 
 import warnings
 
+import psycopg
 import pytest
 
 import kvql
@@ -26,15 +27,32 @@ def filled(python):
 
 
 @pytest.mark.parametrize(
+    "statement",
+    [
+        "INSERT INTO spare SELECT * FROM tokens",
+        "INSERT INTO copies SELECT * FROM mixed WHERE key = 'page'",
+        "WITH s AS (DELETE FROM mixed WHERE key = 'page' RETURNING *) INSERT INTO copies SELECT * FROM s",
+        "CREATE TABLE backup AS SELECT * FROM tokens",
+    ],
+)
+def test_both_ports_refuse_to_lose_an_expiry_time(filled, con, statement):
+    with pytest.raises(kvql.DataError, match="have an expiry time"):
+        filled.execute(statement)
+    for prepare in (False, True):
+        with pytest.raises(psycopg.DataError, match="have an expiry time"), con.transaction(force_rollback=True):
+            con.execute(statement, prepare=prepare)
+
+
+@pytest.mark.parametrize("expiry", ["key.expires_at", "NULL"])
+def test_a_copy_can_say_whether_to_keep_the_expiry_time(filled, con, expiry):
+    with con.transaction(force_rollback=True):
+        con.execute(f"INSERT INTO spare (id, name, key.expires_at) SELECT *, {expiry} FROM tokens")
+        assert con.execute("SELECT count(key.ttl) FROM spare").fetchall() == [(0 if expiry == "NULL" else 2,)]
+
+
+@pytest.mark.parametrize(
     ("statement", "expected"),
     [
-        ("INSERT INTO spare SELECT * FROM tokens", "have an expiry time"),
-        ("INSERT INTO copies SELECT * FROM mixed WHERE key = 'page'", "have an expiry time"),
-        (
-            "WITH s AS (DELETE FROM mixed WHERE key = 'page' RETURNING *) INSERT INTO copies SELECT * FROM s",
-            "expiry time",
-        ),
-        ("CREATE TABLE backup AS SELECT * FROM tokens", "have an expiry time"),
         ("SELECT name FROM tokens ORDER BY name LIMIT 1", "NULL sorts first"),
         ("SELECT key FROM mixed WHERE value::text LIKE '%needle%'", "not its members"),
         ("SELECT max(length(value::text)) FROM mixed", "not its members"),

@@ -256,6 +256,7 @@ def test_kept_results_have_a_notice(connection, query, values, words):
         ("""INSERT INTO d VALUES ('a', '{"a": 1}') ON CONFLICT DO UPDATE SET value = excluded.value""", "22P02"),
         ("UPDATE d SET value = jsonb_set(value, '{tags}', tags || 'z')", "22P02"),
         ("UPDATE d SET value = value || jsonb_build_object('tags', tags || 'z') WHERE key = 'a'", "22P02"),
+        ("UPDATE d SET tags = coalesce(tags, '{}')", "42804"),
     ],
 )
 def test_a_write_that_would_destroy_data_fails(connection, statement, sqlstate):
@@ -280,7 +281,6 @@ def test_a_write_that_would_destroy_data_fails(connection, statement, sqlstate):
         ("DELETE FROM d WHERE at < '2026-01-31 12:00:00'", 1, True),
         ("DELETE FROM d WHERE at > '2026-01-31 12:00:00' AND name <> 'Ann'", 1, True),
         ("UPDATE d SET qty = nullif(qty, '10')", 3, True),
-        ("UPDATE d SET tags = coalesce(tags, '{}')", 3, True),
         ("UPDATE d SET o = coalesce(o, '{}')", 3, False),
         ("UPDATE d SET name = '[1]'", 3, False),
         ("UPDATE d SET tags = '[1]'::text", 3, False),

@@ -23,13 +23,6 @@ ONE = "1 document"
 
 # the statement, a part of its notice, and the pairs that the hint changes
 WRITES: list[tuple[str, str, dict[str, Any]]] = [
-    ("UPDATE a age=32", "1 whole document", {"a": A | {"age": 32}}),
-    ("UPDATE a 'o.y=Ulm,n=true'", "TEXT", {"a": A | {"n": True, "o": {"x": "u", "y": "Ulm"}}}),
-    ("""UPDATE a '{"age": 32}'""", "TEXT", {"a": {"age": 32}}),
-    ("UPDATE b (NULL) COMMENT 'why'", "with NULL", {"b": B | {"value": None}}),
-    ("UPDATE main SET value = 0 WHERE n = 2", "INTEGER", {"b": B | {"value": 0}}),
-    ("UPDATE main SET value = n + 1", "2 whole documents", {"a": A | {"n": 2}, "b": B | {"n": 3}}),
-    ("UPDATE main SET value = value || o", "o is missing from 1 document", {"a": A | {"x": "u"}}),
     ('UPDATE main SET t = t || ["q"]', ONE, {"a": A | {"t": [*"abcdq"]}, "b": B | {"t": ["q"]}}),
     ("UPDATE main SET o = o - 'x'", ONE, {"a": A | {"o": {}}}),
     ("UPDATE main m SET o.x = upper(m.o.x) WHERE n > 0 OR n < 0 RETURNING key", ONE, {"a": A | {"o": {"x": "U"}}}),
@@ -278,16 +271,6 @@ def test_many_documents(tmp_path: Path) -> None:
         assert "2,000 documents" in slips(con, "UPDATE main SET b = n * 2 BATCHES OF 1000")[0].message
 
 
-@pytest.mark.parametrize("write", ["UPDATE ? 7", "UPDATE main SET value = 7 WHERE key = ?"])
-def test_a_write_that_was_prepared_on_scalars(con: kvql.Connection, write: str) -> None:
-    con.execute("PUT s 1")
-    assert not any(slips(con, write, ["s"]) for _ in range(12))
-    [slip] = slips(con, write, ["b"])
-    assert slip.hint == "UPDATE main SET value.value = 7 WHERE key = 'b'"
-    with pytest.warns(kvql.SlipWarning, match="key = 'a'"):
-        con.executemany(write, [["s"], ["a"]])
-
-
 @pytest.mark.long
 def test_a_server_gives_the_same_notices(con: kvql.Connection, server_of: Any) -> None:
     statements = [one for one, *_ in (*WRITES, *READS)]
@@ -305,11 +288,11 @@ def test_a_loop_over_a_whole_page(con: kvql.Connection) -> None:
 
 def test_a_slip_never_fails(con: kvql.Connection, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.warns(kvql.SlipWarning) as caught:
-        [notice] = con.execute("UPDATE a 5").notices
+        [notice] = con.execute("SELECT key WHERE t = 'b'").notices
     assert not issubclass(caught[0].category, kvql.ResultWarning)
     assert notice.severity == "NOTICE"  # strict clients of earlier releases fail on WARNING
-    assert main([":memory:", "--strict", "-c", "PUT a [1], b [2]; UPDATE a 5; UPDATE b 6"]) == 0
-    assert capsys.readouterr().err.count("replaces 1 whole document") == 2
+    assert main([":memory:", "--strict", "-c", "PUT a 1; SHOW KEYS LIKE 'a*'; COUNT LIKE '*'"]) == 0
+    assert capsys.readouterr().err.count("is not a wildcard") == 2
 
 
 def test_the_dict_is_quiet() -> None:

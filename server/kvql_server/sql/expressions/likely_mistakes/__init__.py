@@ -4,7 +4,6 @@ A slip keeps its result, and never fails. It gets a notice that counts the docum
 that was probably meant. Start with ``base``, which has what all slips share. Each kind has one module, with its rule,
 its message and its correction:
 
-- ``replaced``: a document is replaced by a scalar or NULL.
 - ``absent``: an absent field makes SET store null.
 - ``hidden``: ``key`` or ``value`` is copied where the field of that name was meant.
 - ``compared``: an array or object is compared with a scalar.

@@ -8,17 +8,14 @@ from typing import Any, Protocol
 
 from kvql.language.names import RESERVED
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, type_of
+from kvql.values import Json
 from kvql_server.sql.expressions.fields import MISSING, reach, resembles_path, wild_depths
-from kvql_server.sql.expressions.library.arrays import is_array
-from kvql_server.sql.expressions.library.json_concatenation_guard import Glued
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.likely_mistakes import absent, literal, positions
 from kvql_server.sql.expressions.likely_mistakes.absent import Absent, OnlyInItem
 from kvql_server.sql.expressions.likely_mistakes.base import Path, Slip
 from kvql_server.sql.expressions.likely_mistakes.hidden import Hidden
-from kvql_server.sql.expressions.likely_mistakes.replaced import Replaced
 from kvql_server.sql.expressions.trees import Node, Slot
 
 
@@ -47,14 +44,10 @@ class AssignmentCheck:
         subscripts: Sequence[Node],
         old: Container[Slot],
         removed: Container[Path],
-        *,
-        is_upsert: bool,
     ) -> None:
         self._target = target
         if value is not None and value.op == pb.OP_FOR:
             value = value.children[1]
-        is_cast = value is not None and value.is_cast  # this shows that the new type is meant
-        self._keeps_documents = target.column == "value" and not is_upsert and not is_cast
         self._from_one = [positions.from_one(one) for one in subscripts if one.counts_from_one]
         self._dotted = [(at, _as_member(step)) for at, step in enumerate(target.path) if resembles_path(step)]
         self._of_document: list[Absent] = []
@@ -71,12 +64,10 @@ class AssignmentCheck:
         self._hidden = Hidden(copied) if copied in RESERVED and (copied,) in removed else None
         self._null = ""
         """If one absent field is the only possible slip: its text where it is null."""
-        has_others = self._keeps_documents or self._dotted or target.rest or target.in_item is not None
+        has_others = self._dotted or target.rest or target.in_item is not None
         if not has_others and [len(one.field) for one in self._of_document] == [1]:
             self._null = f"{_as_member(self._of_document[0].field[0])} null"
-        self.is_needed = any(
-            (self._keeps_documents, self._from_one, self._dotted, self._of_document, self._of_item, self._hidden)
-        )
+        self.is_needed = any((self._from_one, self._dotted, self._of_document, self._of_item, self._hidden))
 
     def count(self, documents: Sequence[Any], values: Sequence[Any], skipped: Skipped) -> None:
         """``values`` are the new values for the old documents, as ``Assignments.apply`` gets them."""
@@ -102,11 +93,7 @@ class AssignmentCheck:
     def _of_value(self, old: Json, new: Any) -> Slip | None:
         if self._hidden is not None and reach(json_python(old), self._hidden.name) not in (MISSING, new):
             return self._hidden
-        if new is None and (slip := self._absent_in(old)) is not None:
-            return slip
-        if type(new) is Glued:
-            new = new.value
-        return Replaced(type_of(new), is_array(old)) if self._keeps_documents and type(new) is not Json else None
+        return self._absent_in(old) if new is None else None
 
     def _of_items(self, old: Json, changes: Any) -> Slip | None:
         if not (self._of_item or self._of_document):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Sequence
 from contextlib import suppress
@@ -27,7 +28,7 @@ from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Builder, Item, binder
 from kvql_server.sql.expressions.batch_function_builder import cells
 from kvql_server.sql.expressions.calls import call as function_call
-from kvql_server.sql.expressions.fields import kvql, plain, resembles_path, shown, with_member
+from kvql_server.sql.expressions.fields import kvql, plain, reach, resembles_path, shown, with_member
 from kvql_server.sql.expressions.library.assigning import assigned, assigned_all
 from kvql_server.sql.expressions.library.json_concatenation_guard import Glued, unglued
 from kvql_server.sql.expressions.library.ordering import json_python
@@ -44,6 +45,7 @@ from kvql_server.sql.planning.writes import Assignment
 from kvql_server.statements.constraints import defaults
 from kvql_server.statements.constraints.declared import default_of, dump_row, unchanged
 from kvql_server.statements.write.pair_validation import Admission, stored
+from kvql_server.statements.write.put_decoding import BOOLEAN_WORDS
 from kvql_server.statements.write.updates.new_field_warnings import NewFields
 from kvql_server.statements.write.updates.time_format_notices import MAY_HOLD_TIME, changed_forms
 from kvql_server.transaction import Transaction
@@ -51,6 +53,7 @@ from kvql_server.transaction import Transaction
 if TYPE_CHECKING:
     from kvql_server.engines.pair_columns import PairColumns
     from kvql_server.sql.expressions.likely_mistakes.assigned import AssignmentCheck
+    from kvql_server.statements.write.type_changes import SetClause
     from kvql_server.statements.write.updates.bulk_json_set import Edited
     from kvql_server.statements.write.updates.document_edits import Editor
 
@@ -118,6 +121,7 @@ class Assignments:
             self._editor = document_edits.Editor(self.targets, builder.skipped)
             builder.constants.is_reusable = False  # a prepared statement would not see the editor's notices
         self._check_once(self.targets[-1].step)
+        _check_generated(self.targets, admission.fields)
         self._sets_declared = all(one.field is not None and not one.rest for one in self.targets)
         self._sets_whole = any(one.column == "value" for one in self.targets)
         changed = {one.path[0] if one.path else None for one in self.targets if not one.column}
@@ -125,6 +129,12 @@ class Assignments:
         self._kept = {field.name for field in admission.fields} - changed if is_known else ()
         self._builder = builder
         self._is_upsert = clause == "ON CONFLICT"
+        self._keeps_kind = not self._is_upsert and any(map(_keeps_kind, plan.assignments))
+        self._keep_booleans = {
+            one.target
+            for one in plan.assignments
+            if _keeps_boolean(one) and not (self._is_upsert and one.target.column)
+        }
         self._is_suspect = any(map(_may_slip, self.targets))
         self._slip_checks: list[AssignmentCheck] = []
         self.begin(now)
@@ -260,6 +270,8 @@ class Assignments:
         """Set the members of many objects, and check the results. Return None unless all is well."""
         from kvql_server.statements.write.updates.bulk_json_set import Edited, with_members
 
+        if texts and self._may_replace_booleans(texts, columns):
+            return None
         paths = [one.path for one in self.targets]
         order = [field.name for field in self._admission.fields]
         edited = with_members(texts, paths, columns, order, only_scalars=only_scalars)
@@ -315,6 +327,8 @@ class Assignments:
                     new = unglued(new, None if target.column.startswith("key.") else entry.value, path)
                 if new is None and target.holds_json:
                     may_slip = True
+                elif type(new) is str and new in BOOLEAN_WORDS:
+                    self._check_boolean(target, key, entry.value, path, new)
                 if target.column == "value":
                     value = stored(new)
                 elif target.column == SCORE:
@@ -343,14 +357,14 @@ class Assignments:
                 value = self._dump(document, changed_inside)
             kept = unchanged(entry.value, value) if self._sets_whole and self._admission.fields else self._kept
             value = self._admission.value(value, self._now, is_built=not self._sets_whole, kept=kept, old=entry.value)
+            if self._keeps_kind and (type(value) is Json) != (type(entry.value) is Json):
+                self._check_kind(key, entry.value, value)
         except Error as e:
             e.item, e.part = target.step, pb.PART_STEP
             common_errors.add_table(e, self._admission.namespace)
             raise
-        if (may_slip or type(value) is not Json) and type(entry.value) is Json:
+        if may_slip and type(entry.value) is Json:
             self._count_slips([entry], [values])
-        elif type(entry.value) is str and type(value) is Json and self._sets_whole and not self._is_upsert:
-            self._count_json_text(entry.value)
         if document is not None and not self._sets_declared:
             self._check_times([entry], [values], [value])
         return value, expires_at
@@ -372,15 +386,7 @@ class Assignments:
 
             removed = {one.path for one in self.targets if one.removes and not one.rest}
             self._slip_checks = [
-                AssignmentCheck(
-                    number,
-                    one.target,
-                    one.value,
-                    one.subscripts,
-                    self.plan.old.slots,
-                    removed,
-                    is_upsert=self._is_upsert,
-                )
+                AssignmentCheck(number, one.target, one.value, one.subscripts, self.plan.old.slots, removed)
                 for number, one in enumerate(self.plan.assignments)
             ]
         for at, check in enumerate(self._slip_checks):
@@ -388,15 +394,41 @@ class Assignments:
                 check.count([entry.value for entry in entries], [values[at] for values in rows], builder.skipped)
         self._leave_slips_to_executor()
 
-    def _count_json_text(self, old: str) -> None:
-        """Count a string that has been replaced with a document, if the string contained JSON."""
-        if self._builder.reports_slips:
-            from kvql_server.sql.expressions.library.arrays import json_in
-            from kvql_server.sql.expressions.likely_mistakes.replaced import BecameDocument
+    def _check_kind(self, key: str, old: Any, new: Any) -> None:
+        """Raise 42804 if a document would become a scalar, or a string that contains JSON would become a document."""
+        from kvql_server.sql.expressions.library.arrays import json_in
 
-            if json_in(old) is not None:
-                self._builder.skipped.types[BecameDocument()] += 1
-                self._leave_slips_to_executor()
+        if type(old) is Json:
+            raise self._errors_for(key, ()).lost_document(old, new)
+        if json_in(old) is not None:
+            raise self._errors_for(key, ()).lost_string()
+
+    def _check_boolean(self, target: Target, key: str, old: Any, path: Path, new: str) -> None:
+        """Raise 42804 if a constant such as ``'false'`` would replace a boolean."""
+        if target not in self._keep_booleans:
+            return
+        before = json_python(old) if type(old) is Json else old
+        for step in path:
+            before = reach(before, step)
+        if type(before) is bool:
+            raise self._errors_for(key, path).lost_boolean(new)
+
+    def _may_replace_booleans(self, texts: Sequence[str], columns: Sequence[Sequence[Any]]) -> bool:
+        """Return whether ``_check_boolean`` could refuse one of these documents."""
+        for target, new in zip(self.targets, columns, strict=True):
+            if target in self._keep_booleans and type(new[0]) is str and new[0] in BOOLEAN_WORDS:
+                name = json.dumps(target.path[-1], ensure_ascii=False)
+                if any(f"{name}: true" in text or f"{name}: false" in text for text in texts):
+                    return True
+        return False
+
+    def _errors_for(self, key: str, path: Path) -> SetClause:
+        from kvql_server.statements.write.type_changes import SetClause
+
+        builder = self._builder
+        if builder.call is not None and sql_context(builder.call).makes_function:
+            raise Unusual  # the hint needs the parameters of this execution
+        return SetClause(builder, key, path)
 
     def _leave_slips_to_executor(self) -> None:
         builder = self._builder
@@ -430,6 +462,28 @@ class Assignments:
                     raise not_removable(field)
                 document[field.name] = assigned(field, kvql(document[field.name]), self._rules)
         return dump_row(self._admission.fields, document)
+
+
+def _keeps_kind(assignment: Assignment) -> bool:
+    """Return whether an assignment replaces the whole value without a cast, which would show that its type is meant."""
+    return assignment.target.column == "value" and not (assignment.value is not None and assignment.value.is_cast)
+
+
+def _keeps_boolean(assignment: Assignment) -> bool:
+    """Return whether an assignment stores a constant or a parameter in a place that has no declared type."""
+    target = assignment.target
+    is_constant = assignment.value is not None and assignment.value.op == pb.OP_CONSTANT
+    return is_constant and target.holds_json and target.declared is None
+
+
+def _check_generated(targets: Sequence[Target], fields: Sequence[Field]) -> None:
+    """Raise 428C9 for a change inside a generated column, such as ``SET a[1] = 0``, which would have no effect."""
+    generated = {field.name for field in fields if field.generated}
+    for target in targets:
+        if target.field is None and target.path and target.path[0] in generated:
+            from kvql_server.statements.constraints.violations import only_default
+
+            raise only_default(str(target.path[0]), is_identity=False, is_update=True)
 
 
 def _may_slip(target: Target) -> bool:
