@@ -235,7 +235,8 @@ def _type(connection: Any, entry: dict[str, Any]) -> str:
 
 
 def _stored(connection: Any, word: str) -> str:
-    connection.execute(f"UPSERT k {word}")
+    connection.execute("DELETE FROM main WHERE key = 'k'")
+    connection.execute(f"PUT k {word}")  # UPSERT refuses words such as +5
     ((kind,),) = connection.execute("SELECT key.type FROM main WHERE key = 'k'").fetchall()
     return str(kind)
 

@@ -116,13 +116,12 @@ def test_a_prepared_statement_notices_later_data(con: kvql.Connection) -> None:
     for _ in range(8):
         assert found(con, copy) + found(con, rank) == []
     con.executescript("EXPIRE plain:1 1h; PERSIST old:2")
-    assert found(con, copy) + found(con, rank) == [EXPIRY, NULLS]
+    assert found(con, copy) + found(con, rank) == [REFUSED, NULLS]
 
 
 @pytest.mark.parametrize(
     "statement",
     [
-        "INSERT INTO spare SELECT * FROM tokens",
         "SELECT nullif(name, 'ann') AS n FROM tokens ORDER BY n LIMIT 1",
         "SELECT key FROM mixed WHERE value::text LIKE '%needle%'",
     ],

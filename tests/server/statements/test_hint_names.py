@@ -101,10 +101,11 @@ def test_statements(case):
     for table, _, column in NAMES:
         with kvql.connect(":memory:", autocommit=True) as con:
             hint, names = run_case(con, script, table, column)
+            if case == "lost fields":  # the first statement in its hint replaces the document
+                hint = hint.partition("to change a field")[2]
             tree = suggestion(hint, first_word, filler)
             assert names_in(tree) >= {names[key] for key in wanted}, hint
-            if case != "lost fields":  # which has already replaced the document
-                con.execute(tree)
+            con.execute(tree)
 
 
 @pytest.mark.long

@@ -195,6 +195,7 @@ class SetClause:
     def lost_document(self, old: Json, new: Any) -> Error:
         name = _cast_for(new)
         replace = ("replace the document", self._with_cast(name), f"cast the new value, as in (…)::{name}")
+        remedy: tuple[str, str | None, str]
         if new is None and (skipping := self._rewritten(_unless_null)):
             remedy = ("skip the pairs whose new value is NULL", skipping, "add a condition")
         else:

@@ -106,7 +106,7 @@ def statement(chance: random.Random) -> str:
     if kind < 0.47:
         return "TRUNCATE NAMESPACE NS"
     if kind < 0.55:
-        return f"UPDATE NS SET value = 7 WHERE {where} RETURNING key"
+        return f"UPDATE NS SET value = 7::int WHERE {where} RETURNING key"
     order = chance.choice(("", " ORDER BY key DESC", " ORDER BY b", " LIMIT 2"))
     if kind > 0.8:
         field, direction = chance.choice(("a", "b", "value", "a, b", "a.b")), chance.choice(("", " DESC"))

@@ -187,7 +187,7 @@ def _check_not_joined(old: Any, new: Any) -> None:
     added = new.replace(old, "", 1)
     if type(json_in(added)) is Json and type(json_in(old)) is Json and type(json_in(new)) is not Json:
         message = "the member is a string containing JSON, so || would concatenate the values instead of merging them"
-        raise errors.error(errors.BAD_CAST, message, hint='to merge them, use value::jsonb || {"a": 1}')
+        raise errors.error(errors.BAD_CAST, message, hint='to merge them, use (value::jsonb || {"a": 1})::text')
 
 
 def _facts_of_score(assignments: Assignments) -> str:

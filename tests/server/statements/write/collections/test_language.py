@@ -219,8 +219,11 @@ def test_a_correction_does_not_break_a_job_that_is_a_text(con):
             con.execute(f"UPDATE MEMBERS OF main SET value = {joined} WHERE key = 'jobs' AND n = 1")
     with pytest.raises(kvql.Error, match="IS NOT MISSING"):
         con.execute("UPDATE MEMBERS OF main SET n = 2 WHERE key = 'jobs'")
-    con.execute("""UPDATE MEMBERS OF main SET value = value::jsonb || {"k": 2} WHERE n IS NOT MISSING""")
-    assert con.execute("POP jobs").fetchall() == [("jobs", {"n": 1, "k": 2})]
+    merge = """UPDATE MEMBERS OF main SET value = (value::jsonb || {"k": 2})%s WHERE n IS NOT MISSING"""
+    with pytest.raises(kvql.ProgrammingError, match="would be replaced with a document"):
+        con.execute(merge % "")
+    con.execute(merge % "::text")
+    assert con.execute("POP jobs").fetchall() == [("jobs", '{"n": 1, "k": 2}')]
 
 
 @pytest.mark.parametrize("floats", [False, True])
