@@ -87,6 +87,8 @@ class AsyncPairs(ABC, OfTypes[V, K]):
     __was_plain = False
     """Whether the namespace had no columns when the dict was opened. Only a store in this process tells."""
     _first_page_rows = PAGE_ROWS
+    __may_have_collections: bool | None = None
+    """It is False for a view, which has no ``key.type``, and None until ``pop`` needs to know."""
     __key_column = "key"
     __value_column = "value"
     """How statements name the key and the value of a pair. A table can have its own columns with these names."""
@@ -374,9 +376,12 @@ class AsyncPairs(ABC, OfTypes[V, K]):
 
     async def _take(self, key: K) -> list[V]:
         text = self._stored_key(key)
-        rows = await self._remove_pair(key, self.__value_column, f" AND NOT {_IS_COLLECTION}")
+        if self.__may_have_collections is None:
+            self.__may_have_collections = self.__was_plain or await self._call(_has_metadata, self._name, writes=False)
+        condition = f" AND NOT {_IS_COLLECTION}" if self.__may_have_collections else ""
+        rows = await self._remove_pair(key, self.__value_column, condition)
         find_collection = f"SELECT 1 FROM {self._name} WHERE {self.__key_column} = ? AND {_IS_COLLECTION}"
-        if not rows and await self._rows(find_collection, [text], writes=False):
+        if condition and not rows and await self._rows(find_collection, [text], writes=False):
             raise errors.error(
                 errors.WRONG_OBJECT,
                 f"pop() cannot return the members of the collection {shorten(text)}",
@@ -772,6 +777,20 @@ async def _set_value_limit(connection: AsyncConnection, quoted_name: str, size: 
 
 async def _is_plain_namespace(connection: AsyncConnection, name: str) -> bool:
     return connection._client.is_plain_namespace(name)
+
+
+async def _has_metadata(connection: AsyncConnection, quoted_name: str) -> bool:
+    """Return False for a view, whose rows have no columns such as ``key.type``."""
+    select = f"SELECT key.type FROM {quoted_name} LIMIT 0"
+    try:
+        if connection.transaction_state == "none":
+            await _fetch(connection, select, ())
+        else:
+            async with connection.transaction():  # an error must not abort the caller's transaction
+                await _fetch(connection, select, ())
+    except errors.ProgrammingError as e:  # the caller's own statement reports any other problem
+        return e.sqlstate != errors.UNKNOWN_COLUMN
+    return True
 
 
 async def _declared_columns(connection: AsyncConnection, quoted_name: str) -> tuple[tuple[str, TableColumn], ...]:

@@ -24,7 +24,7 @@ def test_update_refuses_a_ttl(store):
 
 @pytest.mark.parametrize("options", [{}, {"pickle": True}, {"type": int}])
 def test_pop_refuses_a_collection(options):
-    with kvql.open(":memory:", **options) as store:
+    with warnings.catch_warnings(action="error"), kvql.open(":memory:", **options) as store:
         store.push("q", 1, 2)
         store["n"] = 3
         with store.transaction():
@@ -33,6 +33,22 @@ def test_pop_refuses_a_collection(options):
             assert (store.pop("n"), store.pop("n", None)) == (3, None)
         assert store.pull("q") == 1
         assert store.delete("q")
+
+
+def test_pop_removes_values_that_are_not_collections(tmp_path):
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.executescript(
+            """
+            PUT alike {"collection": "list", "size": 1}, none (NULL);
+            CREATE TABLE t (key text PRIMARY KEY, value int);
+            INSERT INTO t VALUES ('a', 1);
+            CREATE VIEW v AS SELECT * FROM t;
+            """
+        )
+    with warnings.catch_warnings(action="error"), kvql.open(tmp_path) as store:
+        assert (store.pop("alike"), store.pop("none"), len(store)) == ({"collection": "list", "size": 1}, None, 0)
+    with kvql.open(tmp_path, namespace="v") as view:
+        assert (view.pop("a"), view.pop("a", None)) == (1, None)
 
 
 @pytest.mark.parametrize("options", [{"pickle": True}, {"encoder": json.dumps, "decoder": json.loads}])
