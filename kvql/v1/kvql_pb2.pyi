@@ -810,6 +810,7 @@ class Request(_message.Message):
     LANGUAGE_FIELD_NUMBER: _builtins.int
     INPUTS_FIELD_NUMBER: _builtins.int
     POSTGRES_FIELD_NUMBER: _builtins.int
+    FROZEN_RULES_FIELD_NUMBER: _builtins.int
     TIME_ZONE_FIELD_NUMBER: _builtins.int
     DAY_FIRST_FIELD_NUMBER: _builtins.int
     ISO_INTERVALS_FIELD_NUMBER: _builtins.int
@@ -960,6 +961,8 @@ class Request(_message.Message):
     """Follow PostgreSQL's rules where they differ from KVQL's. Unquoted names in a TextCommand are
     lowercased.
     """
+    frozen_rules: _builtins.bool
+    """Follow the rules of KVQL 0.10, as after PRAGMA rules = kvql_0_10. It is ignored if `postgres` is set."""
     time_zone: _builtins.str
     """The session's time zone, or empty for UTC. This field and the next three only apply if `postgres` is set."""
     day_first: _builtins.bool
@@ -1208,6 +1211,7 @@ class Request(_message.Message):
         language: _builtins.int = ...,
         inputs: _abc.Iterable[Global___Input] | None = ...,
         postgres: _builtins.bool = ...,
+        frozen_rules: _builtins.bool = ...,
         time_zone: _builtins.str = ...,
         day_first: _builtins.bool = ...,
         iso_intervals: _builtins.bool = ...,
@@ -1293,7 +1297,7 @@ class Request(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "accept_changes", b"accept_changes", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "insert", b"insert", "list", b"list", "lock", b"lock", "merge", b"merge", "namespaces", b"namespaces", "parameters", b"parameters", "pop", b"pop", "purge_rows", b"purge_rows", "push", b"push", "refresh_view", b"refresh_view", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "show_prefixes", b"show_prefixes", "text", b"text", "transaction", b"transaction", "transfer", b"transfer", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "accept_changes", b"accept_changes", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "application", b"application", "assertion", b"assertion", "call_id", b"call_id", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "day_first", b"day_first", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "escapes_bytes", b"escapes_bytes", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "has_built_json", b"has_built_json", "has_parameters", b"has_parameters", "id", b"id", "idempotency_key", b"idempotency_key", "in_public", b"in_public", "inputs", b"inputs", "insert", b"insert", "is_load", b"is_load", "iso_intervals", b"iso_intervals", "key_expressions", b"key_expressions", "lane", b"lane", "language", b"language", "list", b"list", "lock", b"lock", "locks_rows", b"locks_rows", "may_hand_over", b"may_hand_over", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "needs_namespace", b"needs_namespace", "notices", b"notices", "on_error", b"on_error", "parameters", b"parameters", "placeholders", b"placeholders", "pop", b"pop", "postgres", b"postgres", "prepared", b"prepared", "purge_rows", b"purge_rows", "push", b"push", "queries", b"queries", "refresh_view", b"refresh_view", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "resolves", b"resolves", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "session_comment", b"session_comment", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "show_prefixes", b"show_prefixes", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "ticket", b"ticket", "time_zone", b"time_zone", "transaction", b"transaction", "transfer", b"transfer", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "accept_changes", b"accept_changes", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "application", b"application", "assertion", b"assertion", "call_id", b"call_id", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "day_first", b"day_first", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "escapes_bytes", b"escapes_bytes", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "frozen_rules", b"frozen_rules", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "has_built_json", b"has_built_json", "has_parameters", b"has_parameters", "id", b"id", "idempotency_key", b"idempotency_key", "in_public", b"in_public", "inputs", b"inputs", "insert", b"insert", "is_load", b"is_load", "iso_intervals", b"iso_intervals", "key_expressions", b"key_expressions", "lane", b"lane", "language", b"language", "list", b"list", "lock", b"lock", "locks_rows", b"locks_rows", "may_hand_over", b"may_hand_over", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "needs_namespace", b"needs_namespace", "notices", b"notices", "on_error", b"on_error", "parameters", b"parameters", "placeholders", b"placeholders", "pop", b"pop", "postgres", b"postgres", "prepared", b"prepared", "purge_rows", b"purge_rows", "push", b"push", "queries", b"queries", "refresh_view", b"refresh_view", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "resolves", b"resolves", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "session_comment", b"session_comment", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_diff", b"show_diff", "show_history", b"show_history", "show_prefixes", b"show_prefixes", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "ticket", b"ticket", "time_zone", b"time_zone", "transaction", b"transaction", "transfer", b"transfer", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__resume: _TypeAlias = _typing.Literal["resume"]  # noqa: Y015
     _WhichOneofArgType__resume: _TypeAlias = _typing.Literal["_resume", b"_resume"]  # noqa: Y015
@@ -1354,12 +1358,12 @@ class Input(_message.Message):
 
     @_builtins.property
     def decimal_columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The indexes of the columns whose numbers are decimals, even where a cell is a whole number, and of those that have
-        only integers. They decide how `/` divides. A column that is in neither list counts as an untyped field.
-        """
+        """The indexes of the columns whose numbers are decimals, even where a cell is a whole number."""
 
     @_builtins.property
-    def integer_columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def integer_columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """has no effect"""
+
     def __init__(
         self,
         *,

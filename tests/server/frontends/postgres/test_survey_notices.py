@@ -1,4 +1,4 @@
-"""The notices about leading NULLs and summaries don't appear on this port, but lost expiry times are refused."""
+"""The notices about summaries of collections don't appear on this port, but lost expiry times are refused."""
 
 import warnings
 
@@ -53,7 +53,6 @@ def test_a_copy_can_say_whether_to_keep_the_expiry_time(filled, con, expiry):
 @pytest.mark.parametrize(
     ("statement", "expected"),
     [
-        ("SELECT name FROM tokens ORDER BY name LIMIT 1", "NULL sorts first"),
         ("SELECT key FROM mixed WHERE value::text LIKE '%needle%'", "not its members"),
         ("SELECT max(length(value::text)) FROM mixed", "not its members"),
     ],
