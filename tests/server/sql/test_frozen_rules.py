@@ -135,6 +135,7 @@ def test_a_division_of_declared_integers_needs_no_pragma(con):
     assert "index" in str(con.execute("EXPLAIN SELECT key FROM typed WHERE id / 3 = 1").fetchall())
 
 
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")  # the class has only two of the columns
 def test_a_dict_and_the_shell_see_the_parts_that_are_declared_separately(con, tmp_path):
     @dataclass
     class Row:

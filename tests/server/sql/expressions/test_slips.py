@@ -24,13 +24,6 @@ ONE = "1 document"
 
 # the statement, a part of its notice, and the pairs that the hint changes
 WRITES: list[tuple[str, str, dict[str, Any]]] = [
-    ("UPDATE a age=32", "1 whole document", {"a": A | {"age": 32}}),
-    ("UPDATE a 'o.y=Ulm,n=true'", "TEXT", {"a": A | {"n": True, "o": {"x": "u", "y": "Ulm"}}}),
-    ("""UPDATE a '{"age": 32}'""", "TEXT", {"a": {"age": 32}}),
-    ("UPDATE b (NULL) COMMENT 'why'", "with NULL", {"b": B | {"value": None}}),
-    ("UPDATE main SET value = 0 WHERE n = 2", "INTEGER", {"b": B | {"value": 0}}),
-    ("UPDATE main SET value = n + 1", "2 whole documents", {"a": A | {"n": 2}, "b": B | {"n": 3}}),
-    ("UPDATE main SET value = value || o", "o is missing from 1 document", {"a": A | {"x": "u"}}),
     ('UPDATE main SET t = t || ["q"]', ONE, {"a": A | {"t": [*"abcdq"]}, "b": B | {"t": ["q"]}}),
     ("UPDATE main SET o = o - 'x'", ONE, {"a": A | {"o": {}}}),
     ("UPDATE main m SET o.x = upper(m.o.x) WHERE n > 0 OR n < 0 RETURNING key", ONE, {"a": A | {"o": {"x": "U"}}}),
@@ -247,7 +240,7 @@ def test_a_hint_does_not_show_the_inside_of_a_view(con: kvql.Connection) -> None
 
 def test_the_page(con: kvql.Connection) -> None:
     page = (Path(__file__).parents[4] / "docs/reference/slips.md").read_text(encoding="utf-8")
-    _, loud, quiet, _ = page.split("\n## ")
+    _, loud, quiet, *_ = page.split("\n## ")
     con.execute("DELETE a, b")
     con.execute("PUT " + ", ".join(re.findall(r"`(\w+ \{.*?\})`", loud)))
     examples = re.findall(r"\| `(.*?)` \| `(.*?)` \|", loud)
@@ -289,16 +282,6 @@ def test_many_documents(tmp_path: Path) -> None:
         assert "2,000 documents" in slips(con, "UPDATE main SET b = n * 2 BATCHES OF 1000")[0].message
 
 
-@pytest.mark.parametrize("write", ["UPDATE ? 7", "UPDATE main SET value = 7 WHERE key = ?"])
-def test_a_write_that_was_prepared_on_scalars(con: kvql.Connection, write: str) -> None:
-    con.execute("PUT s 1")
-    assert not any(slips(con, write, ["s"]) for _ in range(12))
-    [slip] = slips(con, write, ["b"])
-    assert slip.hint == "UPDATE main SET value.value = 7 WHERE key = 'b'"
-    with pytest.warns(kvql.SlipWarning, match="key = 'a'"):
-        con.executemany(write, [["s"], ["a"]])
-
-
 @pytest.mark.long
 def test_a_server_gives_the_same_notices(con: kvql.Connection, server_of: Any) -> None:
     statements = [one for one, *_ in (*WRITES, *READS)]
@@ -316,11 +299,11 @@ def test_a_loop_over_a_whole_page(con: kvql.Connection) -> None:
 
 def test_a_slip_never_fails(con: kvql.Connection, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.warns(kvql.SlipWarning) as caught:
-        [notice] = con.execute("UPDATE a 5").notices
+        [notice] = con.execute("SELECT key WHERE t = 'b'").notices
     assert not issubclass(caught[0].category, kvql.ResultWarning)
     assert notice.severity == "NOTICE"  # strict clients of earlier releases fail on WARNING
-    assert main([":memory:", "--strict", "-c", "PUT a [1], b [2]; UPDATE a 5; UPDATE b 6"]) == 0
-    assert capsys.readouterr().err.count("replaces 1 whole document") == 2
+    assert main([":memory:", "--strict", "-c", "PUT a 1; SHOW KEYS LIKE 'a*'; COUNT LIKE '*'"]) == 0
+    assert capsys.readouterr().err.count("is not a wildcard") == 2
 
 
 def test_the_dict_is_quiet() -> None:
@@ -348,15 +331,3 @@ def test_the_dict_is_quiet() -> None:
 def test_a_hint_loses_no_clause(text: str) -> None:
     request = compile_statement(kvql.parse(text)[0])
     assert compile_statement(kvql.parse(kvql.unparse(statement_of(request, None)))[0]) == request
-
-
-@pytest.mark.parametrize(
-    "write", ["DELETE FROM main USING t", "UPDATE main SET value = 2 FROM t", "DELETE FROM main USING t, (SELECT 1)"]
-)
-def test_batches_as_an_alias_gets_a_notice(write: str) -> None:
-    with kvql.connect(":memory:", autocommit=True) as con:
-        con.executescript("PUT a 1; CREATE TABLE t AS SELECT 1 AS n")
-        assert not con.execute(f"{write} batches WHERE n = 0").notices
-        cursor = con.execute(f"{write} BATCHES")
-        assert cursor.rowcount == 1
-        assert "BATCHES was interpreted as a table alias" in cursor.notices[0].message

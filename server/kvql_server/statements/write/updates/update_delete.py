@@ -245,6 +245,5 @@ async def change(
         return some.result(count)
     result = made.result()
     result.notices = expressions.notices(made.builder)
-    result.notices += batches.alias_notices(call, command)
     await correct_hints(transaction, call, made.namespace, result.notices)
     return result

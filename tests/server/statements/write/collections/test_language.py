@@ -119,8 +119,9 @@ def test_waiting_threads_leave_a_connection_for_the_push():
         wait_until(lambda: len(store._pool._waiters) == 3)
         store.push("q", 1, 2, 3, 4)
         assert sorted(one.result() for one in pulls) == [1, 2, 3]
-        with pytest.warns(kvql.ResultWarning, match="pull"):
+        with pytest.raises(kvql.Error, match="cannot return the members"):
             store.pop("q")
+        assert store.pull("q") == 4
         with pytest.raises(ValueError, match="negative"):
             store.pull("q", timeout=-1)
 
@@ -218,8 +219,11 @@ def test_a_correction_does_not_break_a_job_that_is_a_text(con):
             con.execute(f"UPDATE MEMBERS OF main SET value = {joined} WHERE key = 'jobs' AND n = 1")
     with pytest.raises(kvql.Error, match="IS NOT MISSING"):
         con.execute("UPDATE MEMBERS OF main SET n = 2 WHERE key = 'jobs'")
-    con.execute("""UPDATE MEMBERS OF main SET value = value::jsonb || {"k": 2} WHERE n IS NOT MISSING""")
-    assert con.execute("POP jobs").fetchall() == [("jobs", {"n": 1, "k": 2})]
+    merge = """UPDATE MEMBERS OF main SET value = (value::jsonb || {"k": 2})%s WHERE n IS NOT MISSING"""
+    with pytest.raises(kvql.ProgrammingError, match="would be replaced with a document"):
+        con.execute(merge % "")
+    con.execute(merge % "::text")
+    assert con.execute("POP jobs").fetchall() == [("jobs", '{"n": 1, "k": 2}')]
 
 
 @pytest.mark.parametrize("floats", [False, True])
