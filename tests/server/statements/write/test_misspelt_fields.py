@@ -22,8 +22,9 @@ def con():
         ("WHEN MATCHED AND m.emial = 'a' THEN DO NOTHING WHEN MATCHED THEN DELETE", True),
         ("WHEN MATCHED THEN UPDATE SET email = m.emial", True),
         ("AND m.emial = 'a' WHEN NOT MATCHED THEN INSERT VALUES ('new', 1)", True),
-        ("WHEN MATCHED AND m.value.emial IS NULL THEN DELETE", False),
-        ("WHEN MATCHED AND (m.emial = 'a' OR m.email = 'a') THEN DELETE", False),
+        ("WHEN MATCHED AND m.value.emial IS NULL THEN DELETE", True),
+        ("WHEN MATCHED AND m.value['emial'] IS NULL THEN DELETE", False),
+        ("WHEN MATCHED AND (m.emial = 'a' OR m.email = 'a') THEN DELETE", True),
         ("WHEN MATCHED AND m.other IS NULL THEN DELETE", False),
     ],
 )
