@@ -308,6 +308,8 @@ class SelectedNames:
             has_rows = has_rows or len(page) > 0
             yield page
         for reference, _, suspect in _absent_fields(self._planner, [query.where]) if has_rows else ():
+            if json.loads(suspect.name) not in self._planner.context.builder.field_names:
+                continue  # only a view has this name
             for source, names in self._sources:
                 if reference.slot in source.slots and _similar_name(suspect) is not None:
                     await names.refuse(suspect, None)
