@@ -56,6 +56,8 @@ CASES = [
     ("SELECT * FROM main", None),
     ("SELECT key FROM mixed ORDER BY key.size DESC LIMIT 1", MEMBERS),
     ("SELECT sum(key.size) FROM mixed", MEMBERS),
+    ("SELECT key, value::text FROM mixed", None),
+    ("SELECT value::text AS shown FROM mixed WHERE shown LIKE '%needle%'", MEMBERS),
     ("SELECT key FROM mixed WHERE value::text LIKE '%needle%'", MEMBERS),
     ("SELECT max(length(value::text)) FROM mixed", MEMBERS),
     ("SELECT key FROM mixed WHERE key.type = 'TEXT' AND value::text LIKE '%needle%'", None),

@@ -51,10 +51,30 @@ def watched_operands(builder: Builder, node: Node, operands: list[Item]) -> list
     """Return the operands of an operator. If it looks inside a whole value, their code also notes a summary."""
     if node.op not in _READING_CONTENT or node.name in _HARMLESS:
         return operands
+    if node.op in CASTS and any(one.column == "value" for one in operands) and _only_shows_casts(builder):
+        return operands
     return [
         replace(one, code=watched_content(builder, one.code, one.code)) if one.column == "value" else one
         for one in operands
     ]
+
+
+def _only_shows_casts(builder: Builder) -> bool:
+    """Return whether every cast of ``value`` is a whole result column, as in ``SELECT key, value::text``. Such a query
+    shows a summary, as ``SELECT *`` does."""
+    if builder.call is None:
+        return False
+    request = builder.call.statement
+    # A column with an alias can be used in a condition.
+    shown = [
+        tree_of(one.expression, 0) for one in request.select.projections if not one.aliased and one.expression.steps
+    ]
+    trees = [tree_of(one, 0) for one in messages_in(request) if type(one) is pb.Expression and one.steps]
+    return sum(map(_casts_value, shown)) == sum(map(_casts_value, walk(trees, bool))) > 0
+
+
+def _casts_value(node: Node) -> bool:
+    return node.op in CASTS and [part.lower() for part in node.children[0].parts[-1:]] == ["value"]
 
 
 def watched_content(builder: Builder, code: str, value: str) -> str:
