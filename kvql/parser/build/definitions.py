@@ -440,8 +440,10 @@ def drop_absent(loose_words: tuple[str, ...], *, span: Span) -> ast.Drop:
     for word in loose_words[at + 2 : len(upper) - has_behaviour]:
         is_attached = not text or text[-1] in "(.[" or word in "(),.[]"
         text += word if is_attached else f" {word}"
-    if not text or upper.count("(") != upper.count(")"):
+    if not text:
         raise errors.error(errors.SYNTAX, "syntax error at end of input", span=Span(span.end, span.end + 1))
+    if upper.count("(") != upper.count(")"):
+        raise errors.error(errors.SYNTAX, "unbalanced parentheses", span=span)
     cascade = has_behaviour and upper[-1] == "CASCADE"
     return ast.Drop(" ".join(upper[:at]), (), if_exists=True, cascade=cascade, absent=text, span=span)
 
