@@ -84,6 +84,8 @@ class SqlContext(Struct, eq=False):
     """The client's request, if the server has derived this statement from it. Hints may quote only this request."""
     contains_view: bool = False
     """Whether the server has copied the expressions of a view into the statement, as for a write through the view."""
+    insert_columns: tuple[str, ...] = ()
+    """The columns of the target, while the query of an INSERT without a column list is planned."""
     open_report: ReportOpener | None = None
     """Opens SHOW DIFF or SHOW HISTORY after FROM. The executor provides it, because those statements are built on top
     of queries, and a query can't import them."""

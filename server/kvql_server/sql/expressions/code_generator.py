@@ -188,6 +188,8 @@ class Builder(CodeWriter):
         """The number of steps in the statement itself, if the steps of views follow them."""
         self.field_names: set[str] = set()
         """The names of the fields that may be refused as misspelt. ``value['name']`` doesn't add to them."""
+        self.field_references: dict[tuple[str, tuple[str | int, ...]], Reference] = {}
+        """How the statement first names each of these fields, by its key in ``paths``."""
         self.padded_keys: dict[str, str] = {}
         """The primary key column of each table whose keys are padded integers, by the code of its key."""
         self.is_lenient = False
@@ -433,6 +435,8 @@ class Builder(CodeWriter):
             column = self._named(node) if node.reference is None else self._resolved(node.reference)
             if column.location is not None:
                 self.note_field_names(column.location[1])
+            if node.reference is not None and not self.is_stored:
+                self.field_references.setdefault(column.location or (column.code, ()), node.reference)
             return column
         if op in (pb.OP_FIELD, pb.OP_EACH_FIELD):
             self.note_field_names([node.name])
@@ -537,6 +541,8 @@ class Builder(CodeWriter):
         is_presence_test = node.op in (pb.OP_IS_MISSING, pb.OP_IS_NULL) and node.step.flags & NEGATED
         if is_presence_test and children and children[0].location in self.paths:
             self.paths[children[0].location].is_tested_for_presence = True
+        elif node.op == pb.OP_IS_MISSING and children and children[0].location in self.paths:
+            self.paths[children[0].location].is_tested_for_absence = True
         for item in optional:
             if item.location in self.paths:
                 self.paths[item.location].is_optional = True

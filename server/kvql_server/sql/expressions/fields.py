@@ -176,6 +176,7 @@ class FieldPath:
         "in_items",
         "is_excluded",
         "is_optional",
+        "is_tested_for_absence",
         "is_tested_for_presence",
         "looks",
         "may_be_text",
@@ -197,6 +198,8 @@ class FieldPath:
         self.found = False
         self.is_optional = False
         """Whether the statement expects that the field may be missing, as with IS NULL or coalesce."""
+        self.is_tested_for_absence = False
+        """Whether the statement tests the field with IS MISSING."""
         self.is_tested_for_presence = False
         """Whether the statement tests the field with IS NOT NULL or IS NOT MISSING."""
         self.is_excluded = False

@@ -8,13 +8,13 @@ refuses the statement if no pair has it.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator, Sequence
 from enum import Enum, auto
 from typing import TYPE_CHECKING
 
 from kvql import errors
 from kvql.errors import Error, Reason
-from kvql.language.names import is_slip, short
+from kvql.language.names import VALUE, is_slip, short
 from kvql.protocol import phrases
 from kvql.support.records import NamedTuple
 from kvql.values import Json, Value, quote
@@ -48,6 +48,11 @@ class Misspelling(NamedTuple):
     name: str
     meant: Steps = ()
 
+    @property
+    def identity(self) -> Hashable:
+        """Everything that ``is_refuted_by`` depends on."""
+        return self.evidence, self.name, self.field.steps
+
     def is_refuted_by(self, value: Value) -> bool:
         """Return whether a stored value shows that the field exists."""
         quoted = json.dumps(self.name, ensure_ascii=False)
@@ -73,7 +78,8 @@ class Misspelling(NamedTuple):
 
             slip = arrays.Unopened(steps, self.meant) if self.evidence is Evidence.ARRAY else literal.Dotted(self.name)
             return reporting.refusal(builder, {slip: 0}) or errors.error(errors.UNKNOWN_COLUMN, message, hint=advice)
-        otherwise = "remove it from EXCLUDE" if self.field.is_excluded else f"use {short(in_brackets(steps))}"
+        explicit = explicit_name(builder, self.field)
+        otherwise = "remove it from EXCLUDE" if self.field.is_excluded else f"use {short(explicit)}"
         error = errors.error(errors.UNKNOWN_COLUMN, message, hint=f"{advice} if not, {otherwise}")
         return error.about(reason=Reason.ABSENT_FIELD, subject=written, suggestion=suggestion)
 
@@ -118,10 +124,34 @@ def is_misspelling(name: str, known: str) -> bool:
     return name != known and bool(name) and (is_slip(name, known) or name.lower() == known.lower())
 
 
-def in_brackets(steps: Steps) -> str:
+def explicit_name(builder: Builder, field: FieldPath) -> str:
+    """Return a field ``in_brackets``, after the alias or column with which the statement qualifies it."""
+    steps = field.steps
+    source = next((code for (code, _), other in builder.paths.items() if other is field), "")
+    locations = [(source, steps[:depth]) for depth in range(len(steps), -1, -1)]
+    reference = next((builder.field_references[one] for one in locations if one in builder.field_references), None)
+    if reference is None:
+        return in_brackets(steps)
+    slot, found, columns, parts = reference
+    qualifier = list(parts[: max(len(parts) - len(found.path), 0)])
+    last = qualifier[-1].lower() if qualifier else ""
+    if found.is_table:
+        return in_brackets(steps[1:], _written(parts[: len(qualifier) + 1]))
+    is_document = last == VALUE or (last and columns is None and (not found.path or slot.name.lower() != VALUE))
+    return in_brackets(steps, _written(qualifier if is_document else [*qualifier, VALUE]))
+
+
+def _written(parts: Sequence[str]) -> str:
+    from kvql import ast
+    from kvql.printer import unparse
+
+    return unparse(ast.Column(tuple(parts)))
+
+
+def in_brackets(steps: Steps, document: str = VALUE) -> str:
     """Return the spelling of a field that is never taken for a mistake, such as ``value['cty']``."""
     wild: dict[str | int, str] = {EACH: "[*]", EACH_MEMBER: ".*"}
-    return "value" + "".join([wild.get(step) or f"[{_subscript(step)}]" for step in steps])
+    return document + "".join([wild.get(step) or f"[{_subscript(step)}]" for step in steps])
 
 
 def _subscript(step: str | int) -> str:

@@ -130,6 +130,8 @@ class Found(NamedTuple):
     """For a name such as ``current_date``, this name. It means the field ``path`` in a pair that has it."""
     seen: OperandType | None = None
     """Under PostgreSQL's rules, or for a file's times: the type that the value or field has in its namespace."""
+    is_table: bool = False
+    """Whether ``path`` begins with a declared column."""
 
     @property
     def type(self) -> OperandType:
@@ -260,7 +262,7 @@ class Scope:
                 raise self.unknown(first)
             if rest and self.dialect.prefers_sources and not can_have_fields(type_of_field(declared)):
                 raise missing_source(first)
-            return Found("value", entry, nullable, (declared.name, *rest), None if rest else declared)
+            return Found("value", entry, nullable, (declared.name, *rest), None if rest else declared, is_table=True)
         return Found("value", entry, nullable, (first, *rest))
 
     def is_called(self, name: str) -> bool:

@@ -28,7 +28,7 @@ from kvql_server.sql.expressions.code_fragments import (
 )
 from kvql_server.sql.expressions.fields import resembles_path
 from kvql_server.sql.expressions.library import arrays, casts, operators
-from kvql_server.sql.expressions.library.json_concatenation_guard import glue
+from kvql_server.sql.expressions.library.json_concatenation_guard import extend, glue
 from kvql_server.sql.expressions.library.operand_coercion import NUMBERS, time_in
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, MEMBER_TYPE, VALUE_TYPE, Origin, exactly
 from kvql_server.sql.expressions.library.types import of as record_of
@@ -37,6 +37,7 @@ from kvql_server.sql.expressions.scope import type_of_field
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
 
+_ASSIGNING_CLAUSES: Final = ("SET", "ON CONFLICT", "MERGE")
 ARITHMETIC: Final[dict[int, str]] = {
     pb.OP_CONCAT: "concat", pb.OP_ADD: "add", pb.OP_SUBTRACT: "subtract", pb.OP_MULTIPLY: "multiply",
     pb.OP_DIVIDE: "divide", pb.OP_MODULO: "modulo",
@@ -58,7 +59,8 @@ def arithmetic(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     function = ARITHMETIC[step.op]
     dialect = builder.rules.dialect
     a, b = _converted_operands(builder, function, operands)
-    if function == "concat":
+    is_concatenation = function == "concat"
+    if is_concatenation:
         result = result_types.of_concatenation(a.type, b.type)
         function = _concatenation(a, b)
     elif (at := _quoted_number(builder, a, b)) is not None:
@@ -80,15 +82,26 @@ def arithmetic(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     result = result.computed_from((a.type, b.type))
     may_glue = Type.TEXT in result.stored and any(item.is_glued or Type.JSON in item.types for item in operands)
     is_glued = may_glue and builder.is_new_value
-    if is_glued:
+    if is_concatenation and (is_glued or builder.clause in _ASSIGNING_CLAUSES) and _extends_json(a, b):
+        join = partial(extend, join=getattr(operators, function))
+        function = builder.bind(partial(glue, join=join) if is_glued else join)
+    elif is_glued:
         function = "glue" if function == "concat" else builder.bind(partial(glue, join=getattr(operators, function)))
-    else:
+    if not is_glued:
         builder.has_glue |= may_glue
     # the terms of a sum are a flat list, or the code for 10,000 terms would be nested 10,000 levels deep
     depth = max(a.depth - 1 if a.parts else a.depth, b.depth) + 1
     parts = a.parts or [("", a.code, 0)]
     parts.append((function, b.code, builder.step))
     return Item(_chain(parts), depth, result, parts=parts, is_glued=is_glued)
+
+
+def _extends_json(a: Item, b: Item) -> bool:
+    """Return whether one operand is always an array or object, and the other is one in some rows, as a field can be."""
+    return any(
+        json.type.only is Type.JSON and Type.JSON in other.types and Type.TEXT in other.types and not other.is_constant
+        for json, other in ((a, b), (b, a))
+    )
 
 
 def _converted_operands(builder: Builder, function: str, operands: list[Item]) -> tuple[Item, Item]:

@@ -51,6 +51,7 @@ class Target:
         "rest",
         "root",
         "step",
+        "variable",
     )
 
     def __init__(self, scope: Scope, assignment: pb.Assignment, dialect: Dialect, states: Container[str]) -> None:
@@ -71,6 +72,8 @@ class Target:
         self.removes = assignment.remove
         self.in_item = _in_item(assignment) if assignment.HasField("in_item") else None
         """With FOR: the path inside each chosen item. The other fields then describe the array."""
+        self.variable = "" if self.in_item is None else exact(_steps_of(assignment.in_item)[0][0])
+        """With FOR: the name of the current item."""
         self.is_edit = self.removes or self.in_item is not None or bool(wild_depths(inside))
         """Whether ``updates.document_edits`` carries the change out."""
         if self.in_item is not None and not wild_depths(inside):

@@ -91,7 +91,7 @@ def watch(plan: Plan, clauses: Clauses, call: Call, watchers: list[Watcher | Gua
         if is_export:
             watcher = Watcher(flow.last, slot, _EXPORTED)
         else:
-            names = [one.name for one in member.scope.fields] or ["key", "value"]
+            names = sql_context(call).insert_columns[: len(clauses.values)]
             is_direct = clauses.is_statement and len(names) == len(clauses.values)
             watcher = Guard(flow.last, slot, partial(_refusal, flow.context.builder, names if is_direct else ()))
         flow.last = watcher

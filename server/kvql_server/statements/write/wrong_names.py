@@ -11,7 +11,7 @@ evidence of a mistake, such as a similar name.
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Container, Hashable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
@@ -20,6 +20,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.language.names import METADATA, short
 from kvql.protocol import phrases
+from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Value
 from kvql_server.engines.base import Page, Put
@@ -31,16 +32,17 @@ from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.batch_function_builder import absent
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.fields import EACH, EACH_MEMBER, Decoder, FieldPath, json_in, shown, wild_depths
-from kvql_server.sql.expressions.misspelt_fields import Misspelling, in_brackets, is_misspelling
+from kvql_server.sql.expressions.misspelt_fields import Misspelling, explicit_name, is_misspelling
 from kvql_server.sql.expressions.misspelt_names import ANY, TRUE, Mention, Program, mentions
 from kvql_server.sql.expressions.scope import is_meant, source_of
 from kvql_server.sql.expressions.trees import Reference, Slot
-from kvql_server.statements.read.misspellings import has_value, refuse_unless_refuted
+from kvql_server.statements.read.misspellings import NamespaceSearch, has_value, refuse_unless_refuted
 from kvql_server.statements.read.planned import sources_of
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql_server.sql.operators.tables import Table
+    from kvql_server.sql.planning.assignment_targets import Target
     from kvql_server.sql.planning.queries import Planner
     from kvql_server.sql.planning.write_plans import ChangePlan, MergePlan
     from kvql_server.statements.write.updates.new_fields import NewFields
@@ -123,25 +125,36 @@ class WrongNames:
 
     async def refutes(self, misspelling: Misspelling, earlier: AsyncIterator[Page] | None = None) -> bool:
         """Return whether a pair had the field before the statement, has got it now, or is among ``earlier``."""
+        test = misspelling.is_refuted_by
         if self._members is not None:
-            return await self._has_any(self._members.read(FULL, "key"), misspelling.is_refuted_by)
-        for pages in (self._written(), self._as_before(), earlier):
-            if pages is not None and await self._has_any(pages, misspelling.is_refuted_by):
-                return True
-        return False
+            return await self._had_any(misspelling.identity, test)
+        if await self._has_any(self._written(), test) or await self._had_any(misspelling.identity, test):
+            return True
+        return earlier is not None and await self._has_any(earlier, test)
 
-    async def check_new_fields(self, new_fields: NewFields) -> None:
-        """Raise 42703 if SET or REMOVE names a field that no pair had, and an updated pair has a similar one."""
+    async def check_new_fields(self, new_fields: NewFields, *, names_keys: bool = False) -> None:
+        """Raise 42703 if SET or REMOVE names a field that no pair had, and an updated pair has a similar one.
+
+        REMOVE only gets a notice if the statement ``names_keys``, because it may have run before.
+        """
         for path, meant in new_fields.suspects():
             field = FieldPath(path, Decoder(), looks=False)
-            pages = self._as_before() if self._members is None else self._members.read(FULL, "key")
-            if not await self._has_any(pages, partial(_has_field, field)):
-                suggestion = short(shown(meant))
-                raise errors.error(
-                    errors.UNKNOWN_COLUMN,
-                    f"column {short(shown(path))} does not exist: {self._absence}",
-                    hint=f"{phrases.DID_YOU_MEAN.format(suggestion)} if not, use {short(_in_full(path))}",
-                ).about(suggestion=suggestion)
+            if await self._had_any(path, partial(_has_field, field)):
+                continue
+            target = new_fields.target_of(path)
+            suggestion, explicit = _spellings(target, meant)
+            message = f"column {short(shown(path))} does not exist: {self._absence}"
+            hint = f"{phrases.DID_YOU_MEAN.format(suggestion)} if not, use {explicit}"
+            if not (names_keys and target.removes):
+                raise errors.error(errors.UNKNOWN_COLUMN, message, hint=hint).about(suggestion=suggestion)
+            self._builder.notes.append(Notice(message, hint, errors.SLIP))
+
+    async def _had_any(self, identity: Hashable, test: Callable[[Value], bool]) -> bool:
+        """Return whether any value passed a test before the statement."""
+        if self._members is not None:
+            return await self._has_any(self._members.read(FULL, "key"), test)
+        search = NamespaceSearch(self._transaction, self._namespace, self._work, self._builder, self._before)
+        return await search.has_value(identity, test)
 
     async def _has_any(self, pages: AsyncIterator[Page], test: Callable[[Value], bool]) -> bool:
         return await has_value(pages, test, self._work, self._builder)
@@ -247,7 +260,7 @@ class PlannedNames:
         path = FULL if plan.target.table.of_members and changed else plan.path
         await self._of(plan.target.table).check(programs, changed, path, self._earlier_pairs(plan.target.table))
 
-    async def check_spelling(self, changed: int) -> None:
+    async def check_spelling(self, changed: int, new_fields: NewFields | None = None) -> None:
         """Raise 42703 if there is evidence that any field of the statement is misspelt."""
 
         async def refutes(table: Table, misspelling: Misspelling) -> bool:
@@ -257,11 +270,15 @@ class PlannedNames:
         builder = self._planner.context.builder
         # A job that renames or removes a field can run again after the last one is gone.
         found = [one for one in misspelt_fields.find(builder) if changed or not one.field.is_tested_for_presence]
+        if new_fields is not None:
+            found = [one for one in found if not new_fields.is_backfilled(one.field)]
         if found:
             await refuse_unless_refuted(builder, found, sources_of(self._planner), refutes)
 
     async def check_new_fields(self, new_fields: NewFields) -> None:
-        await self._of(self._plan.target.table).check_new_fields(new_fields)
+        table = self._plan.target.table
+        names_keys = self._plan.path.keys is not None and not table.of_members
+        await self._of(table).check_new_fields(new_fields, names_keys=names_keys)
 
     async def check_others(self, command: Command) -> None:
         """Raise 42703 if the statement depends on another field that no pair of its namespace has."""
@@ -313,6 +330,23 @@ class SelectedNames:
             for source, names in self._sources:
                 if reference.slot in source.slots and _similar_name(suspect) is not None:
                     await names.refuse(suspect, None)
+
+
+def _spellings(target: Target, meant: tuple[str | int, ...]) -> tuple[str, str]:
+    """Return how to write the similar field ``meant``, and how to insist on the target as it is."""
+    if target.in_item is None:
+        return short(shown(meant)), short(_in_full(target.pattern))
+    depth = len(target.path)
+    if meant[:depth] == target.path:
+        suggestion = shown((target.variable, *meant[depth:]))
+    else:
+        suggestion = shown(_array_of(meant[: len(meant) - len(target.in_item)]))
+    return short(suggestion), f"FOR {shown((target.variable,))} IN {short(_in_full(_array_of(target.path)))}"
+
+
+def _array_of(items: tuple[str | int, ...]) -> tuple[str | int, ...]:
+    """Return a path as it is written after FOR … IN, where a single final ``[*]`` is implied."""
+    return items[:-1] if items[-1] == EACH and not wild_depths(items[:-1]) else items
 
 
 def _has_field(field: FieldPath, value: Value) -> bool:
@@ -439,7 +473,7 @@ def _refusal(builder: Builder, suspect: Suspect, why: str) -> Error:
     near = notice.hint
     suggestion = notice.suggestion
     is_doubtful = misspelt_fields.has_evidence(suspect.field)
-    field = short(in_brackets(steps) if is_doubtful else _in_full(steps))
+    field = short(explicit_name(builder, suspect.field) if is_doubtful else _in_full(steps))
     if suspect.field.in_items:
         suggestion = short(shown(suspect.field.in_items))
         near = phrases.DID_YOU_MEAN.format(suggestion)

@@ -34,6 +34,19 @@ def glue(a: Any, b: Any, join: Callable[[Any, Any], Any] = concat) -> Any:
     return Glued(result) if is_glued else result
 
 
+def extend(a: Any, b: Any, join: Callable[[Any, Any], Any]) -> Any:
+    """Compute ``a || b``, where one operand is written as an array or object. Raise 22P02 if the other is a string."""
+    result = join(a, b)
+    if type(result) is str and Json in (type(a), type(b)):
+        raise errors.error(
+            errors.BAD_CAST,
+            "|| cannot add an array or object to a stored string",
+            hint="to skip the strings, add a condition with jsonb_typeof(…) <> 'string'; "
+            "to join the operands as text, cast them with ::text",
+        )
+    return result
+
+
 def spells_json(*constants: Any) -> bool:
     """Return whether one of the constants is a text that spells an object or array."""
     return any(

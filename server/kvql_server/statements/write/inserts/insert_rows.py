@@ -594,6 +594,8 @@ class Selected:
         mode = pb.MODE_RUN if request.mode == pb.MODE_DRY_RUN else request.mode
         inner = call.part(pb.Request(namespace=request.namespace, select=request.insert.select, mode=mode))
         sql_context(inner).places = {}
+        if not request.insert.columns:
+            sql_context(inner).insert_columns = tuple(field.name for field in record.fields) or ("key", "value")
         stages: list[Stage] = []
         slots: list[Slot] = []
         opened, transaction.names.opened = transaction.names.opened, {}

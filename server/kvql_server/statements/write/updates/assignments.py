@@ -33,7 +33,7 @@ from kvql_server.sql.expressions.library.assigning import assigned, assigned_all
 from kvql_server.sql.expressions.library.json_concatenation_guard import Glued, unglued
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.runtime import ttl_of
-from kvql_server.sql.expressions.trees import EFFECT, Node
+from kvql_server.sql.expressions.trees import EFFECT, Node, walk
 from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.history.effects import Effects
 from kvql_server.sql.operators.batches import Batch
@@ -128,6 +128,8 @@ class Assignments:
         is_known = not self._sets_whole and None not in changed
         self._kept = {field.name for field in admission.fields} - changed if is_known else ()
         self._builder = builder
+        values = [one.value for one in plan.assignments if one.value is not None]
+        self._inputs = [path for node in walk(values, bool) if (path := path_in(plan.old, node))]
         self._is_upsert = clause == "ON CONFLICT"
         self._keeps_kind = not self._is_upsert and any(map(_keeps_kind, plan.assignments))
         self._keep_booleans = {
@@ -156,7 +158,8 @@ class Assignments:
 
     def begin(self, now: int) -> None:
         """Begin an execution of the statement."""
-        self._now, self.new_fields = now, NewFields(self.targets)
+        self._now = now
+        self.new_fields = NewFields(self.targets, self._builder.paths, self.plan.old.entries.code, self._inputs)
 
     def _check_once(self, base: int) -> None:
         seen: set[Path] = set()

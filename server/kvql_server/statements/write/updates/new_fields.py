@@ -1,7 +1,8 @@
 """Find the fields of an UPDATE whose names may be misspelt, as in ``SET pirce = 5``.
 
 ``SET`` may add fields, so a new name is only suspect if none of the updated pairs had the field, and one of them has a
-field with almost the same name. ``wrong_names`` then refuses the statement, unless another pair has the field.
+field with almost the same name. ``wrong_names`` then refuses the statement, unless another pair has the field. The
+field is added on purpose if SET also names the similar one, or if the statement tests the new one with IS MISSING.
 
 The pairs are decoded anyway, so the check costs less than a microsecond for each of them, and nothing after the first
 pair with the field.
@@ -9,12 +10,20 @@ pair with the field.
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any, Final
 
 from kvql.language.names import is_slip
-from kvql_server.sql.expressions.fields import MISSING, WILD_STEPS, reach, spread, through_arrays, with_dotted_name
+from kvql_server.sql.expressions.fields import (
+    MISSING,
+    WILD_STEPS,
+    FieldPath,
+    reach,
+    spread,
+    through_arrays,
+    with_dotted_name,
+)
 from kvql_server.sql.planning.assignment_targets import Path, Target
 
 _NAMES_MAX: Final = 1_000
@@ -26,9 +35,16 @@ _LENGTH_MIN: Final = 3
 class NewFields:
     """The fields that SET names and no updated pair has had so far."""
 
-    __slots__ = ("_dotted", "_left", "_near", "_targets", "missing")
+    __slots__ = ("_dotted", "_entry", "_inputs", "_left", "_near", "_paths", "_targets", "missing")
 
-    def __init__(self, targets: Sequence[Target]) -> None:
+    def __init__(
+        self, targets: Sequence[Target], paths: Mapping[tuple[str, Path], FieldPath], entry: str, inputs: Sequence[Path]
+    ) -> None:
+        """``paths`` are the fields that the statement reads, and ``entry`` is the code of the updated pair.
+        ``inputs`` are the fields of that pair from which SET computes the new values."""
+        self._inputs = inputs
+        self._paths = paths
+        self._entry = entry
         self.missing = [one.pattern for one in targets if one.path and not (one.is_meant or one.field)]
         self._targets = targets
         self._near: dict[Path, Path] = {}
@@ -78,7 +94,32 @@ class NewFields:
         """Return whether the statement removes this field or its parent, as it does when it renames the field."""
         return any(one.removes and one.pattern == path[: len(one.pattern)] for one in self._targets)
 
+    def _read_fields(self) -> Iterator[FieldPath]:
+        return (field for (source, _), field in self._paths.items() if self._entry in source)
+
+    def _is_named(self, path: Path) -> bool:
+        """Return whether SET reads or sets this field, or something inside it.
+
+        WHERE doesn't count, because ``SET Price = 5 WHERE price > 6`` is a typo.
+        """
+        named = [*self._inputs, *[one.pattern for one in self._targets]]
+        return any(steps[: len(path)] == path for steps in named)
+
+    def is_backfilled(self, field: FieldPath) -> bool:
+        """Return whether the statement sets a field that it tests with IS MISSING."""
+        is_set = any(one.pattern == field.steps and not one.removes for one in self._targets)
+        return is_set and field.is_tested_for_absence and field in self._read_fields()
+
+    def _is_intended(self, path: Path, meant: Path) -> bool:
+        if self._is_removed(path):
+            return False
+        is_backfilled = any(field.steps == path and self.is_backfilled(field) for field in self._read_fields())
+        return is_backfilled or self._is_removed(meant) or self._is_named(meant)
+
+    def target_of(self, path: Path) -> Target:
+        return next(one for one in self._targets if one.pattern == path)
+
     def suspects(self) -> list[tuple[Path, Path]]:
         """Return the missing fields that may be misspelt, each with the field that may be meant."""
         found = [(path, meant) for path in self.missing if (meant := self._dotted.get(path) or self._near.get(path))]
-        return [(path, meant) for path, meant in found if self._is_removed(path) or not self._is_removed(meant)]
+        return [(path, meant) for path, meant in found if not self._is_intended(path, meant)]

@@ -188,7 +188,7 @@ class Change:
         if count:
             await names.check_others(self.command)
         if some is None or count or some.is_last:
-            await names.check_spelling(count)
+            await names.check_spelling(count, new_fields)
         if new_fields is not None:
             await names.check_new_fields(new_fields)
         expressions.refuse_mistakes(self.builder)
