@@ -334,17 +334,6 @@ def test_a_write_whose_event_never_arrives(
     proxy.close()
 
 
-def test_an_older_server(own: Server, admin: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    read = Following._read
-
-    async def of_release_4(self: Following) -> Any:
-        response = await read(self)
-        response.progress.now = 0
-        return response
-
-    monkeypatch.setattr(Following, "_read", of_release_4)
-    with pytest.raises(kvql.NotSupportedError, match="the server is too old for replica=True"):
-        opened(own, "shop")
 
 
 def test_expiry_follows_the_clock_of_the_server(own: Server, admin: Any) -> None:

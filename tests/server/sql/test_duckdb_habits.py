@@ -98,11 +98,11 @@ def test_invalid_column_names_are_rejected(con, names):
         con.execute(f"SELECT * FROM read_csv('f.csv', names = {names})")
 
 
-def test_the_hint_for_an_unnamed_column_names_it(con, tmp_path):
+def test_an_unnamed_column_is_named_by_its_position(con, tmp_path):
     (tmp_path / "f.csv").write_text(",city\n1,Ulm\n2,Bonn\n")
     [notice] = con.execute("SELECT * FROM 'f.csv'").notices
-    source = notice.hint.partition("write ")[2]
-    assert con.execute(f"SELECT column1, city FROM {source}").fetchall() == [(1, "Ulm"), (2, "Bonn")]
+    assert "column1" in notice.message
+    assert con.execute("SELECT column1, city FROM 'f.csv'").fetchall() == [(1, "Ulm"), (2, "Bonn")]
 
 
 def test_a_column_of_quoted_empty_cells_gets_a_notice(con, tmp_path):
