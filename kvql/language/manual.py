@@ -48,13 +48,12 @@ TASKS: Final = (
     ("switch namespace", "USE orders;"),
     ("read and write", "PUT a 5; GET a; UPDATE a 6; DELETE a;"),
     ("find rows or pairs", "SELECT * WHERE city = 'Ulm';"),
-    ("search all text", "SELECT * WHERE value::text LIKE '%Ulm%';"),
+    ("search documents", "SELECT * WHERE key.type = 'JSON' AND\nvalue::text LIKE '%Ulm%';"),
     ("count by group", "SELECT city, count(*) GROUP BY city;"),
     ("preview a change", "DRY RUN DELETE FROM orders WHERE n = 0;"),
     ("change many rows", "DELETE FROM orders WHERE n = 0;"),
-    ("see what changed", "\\diff orders 10m"),
+    ("follow changes", "WATCH orders;   or   \\diff orders 10m"),
     ("undo changes", "undo   or   help restore"),
-    ("watch changes", "WATCH orders;"),
     ("import a file", "IMPORT FROM 'a.csv' INTO orders KEY id;"),
     ("export to a file", "EXPORT orders TO 'orders.csv';"),
     ("see a full result", "\\last"),
@@ -98,7 +97,9 @@ def answer(name: str, columns: int = COLUMNS_MAX) -> str:
 def overview() -> str:
     """Return what to type for the most frequent tasks, and how to get more help."""
     width = max(len(task) for task, _ in TASKS)
-    return "\n".join([f"{task:<{width}}  {typed}".rstrip() for task, typed in TASKS])
+    line_break = "\n" + " " * (width + 2)
+    lines = [f"{task:<{width}}  {typed}".rstrip() for task, typed in TASKS]
+    return "\n".join([line.replace("\n", line_break) for line in lines])
 
 
 def listing(name: str, columns: int = COLUMNS_MAX) -> str | None:

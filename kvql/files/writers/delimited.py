@@ -73,7 +73,7 @@ class Documents:
         rest = iter(rows)
         first = list(islice(rest, 1)) if VALUE in names else []
         if first and type(value := first[0][names.index(VALUE)]) is Json and value.text[0] == "{":
-            hint = "to get one column per field, use SELECT key, value.*"
+            hint = "to get one column per field, use SELECT key, value.* WHERE key.type = 'JSON'"
             self.notices.append(Notice("each document was written as JSON in one cell", hint))
         return chain(first, rest)
 

@@ -45,7 +45,7 @@ from kvql_server.sql.expressions.library.operand_types import TRUTH_TYPE
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.pattern_rules import for_operator
 from kvql_server.sql.expressions.runtime import compiled_like
-from kvql_server.sql.expressions.trees import walk
+from kvql_server.sql.expressions.trees import Node, walk
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
@@ -61,6 +61,7 @@ _MIRRORED: Final[dict[int, int]] = {
 _CONJUNCTS_MAX: Final = 8
 """The number of conditions up to which skipped rows are checked against the others. The code grows quadratically."""
 _CONNECTIVES: Final = frozenset({pb.OP_AND, pb.OP_OR, pb.OP_NOT})
+_TYPE_FUNCTIONS: Final = frozenset({"typeof", "pg_typeof", "json_typeof", "jsonb_typeof"})
 _PLAIN_TESTS: Final = frozenset(
     {*_MIRRORED, pb.OP_IN, pb.OP_BETWEEN, pb.OP_LIKE, pb.OP_MATCH, pb.OP_STARTS_WITH, pb.OP_IS_NULL, pb.OP_IS_MISSING}
 )
@@ -130,17 +131,23 @@ def _may_skip(item: Item) -> bool:
 
 
 def _is_plain_test(item: Item) -> bool:
-    """Return whether a condition only compares columns and fields with constants."""
+    """Return whether a condition only compares columns, fields or their types with constants."""
     if item.node is None:
         return False
     for node in walk([item.node], lambda one: one.op in _CONNECTIVES):
         if node.op in _CONNECTIVES:
             continue
-        if node.op not in _PLAIN_TESTS or node.children[0].op != pb.OP_COLUMN:
+        if node.op not in _PLAIN_TESTS or not _is_column_or_type(node.children[0]):
             return False
         if any(operand.op != pb.OP_CONSTANT for operand in node.children[1:]):
             return False
     return True
+
+
+def _is_column_or_type(node: Node) -> bool:
+    if node.op == pb.OP_CALL and node.name in _TYPE_FUNCTIONS:
+        return all(argument.op == pb.OP_COLUMN for argument in node.children)
+    return node.op == pb.OP_COLUMN
 
 
 def _comparison(op: int, operands: Sequence[Item], *, is_negated: bool = False) -> Comparison | None:

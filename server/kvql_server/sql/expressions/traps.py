@@ -20,7 +20,7 @@ from kvql_server.sql.expressions.library.arrays import is_array
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, Origin
 from kvql_server.sql.expressions.library.pattern_rules import POSTGRES
 from kvql_server.sql.expressions.library.refusals import Refusal
-from kvql_server.sql.expressions.trees import EACH_STEPS, Node
+from kvql_server.sql.expressions.trees import CASTS, EACH_STEPS, Node
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
@@ -204,7 +204,13 @@ def watched(builder: Builder, node: Node, operands: list[Item]) -> list[Item]:
     if kind == pb.OP_IN:
         # the checks of ``doubts`` cover the other comparisons
         is_covered = first.is_given or Type.JSON in first.types or (Type.TEXT in first.types and not first.is_constant)
-        if len(operands) == 2 and not is_covered and not second.is_constant and Type.JSON in second.types:
+        is_explicit = first.is_constant and node.children[0].op in CASTS
+        if (
+            len(operands) == 2
+            and not (is_covered or is_explicit)
+            and not second.is_constant
+            and Type.JSON in second.types
+        ):
             from kvql_server.sql.expressions.likely_mistakes import compared
 
             return compared.watch_list(builder, first, second)

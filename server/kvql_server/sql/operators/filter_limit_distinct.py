@@ -347,6 +347,7 @@ class Subtract(Combine):
             async for batch in self._in_memory(self._side(0, first.batches()), self._side(1, second.batches())):
                 yield batch
             self.memory.free()
+            await self._finish_checks()
             return
         from kvql_server.sql.operators.spilling import Input
 
@@ -360,6 +361,26 @@ class Subtract(Combine):
             rows = spill.narrowed(spill.until_error(self._side(0, first.batches())), self.added, spill.number)
             async for batch in spill.partitioned([Input(rows, self.keys), Input(others.read(), self.keys)], subtracted):
                 yield batch
+        await self._finish_checks()
+
+    async def _finish_checks(self) -> None:
+        """Read the second query again if it was too large for a check that the first query turned out to need."""
+        checks = [check for check in self.mixed.values() if check.needs_second_pass(1)]
+        if not checks:
+            return
+        second, _ = self.sides[1]
+        skipped = self.context.builder.skipped
+        counts = dict(skipped.types)
+        second.forget()
+        async for batch in second.batches():
+            for check in checks:
+                await check.add(1, batch, is_last=True)
+        # Notices must not count the rows twice.
+        skipped.types.clear()
+        skipped.types.update(counts)
+        for check in checks:
+            if check.has_match:
+                check.comparison.report(skipped)
 
     async def _side(self, at: int, stream: Batches) -> Batches:
         async for batch in watched(stream, [*self.mixed.values()], at):

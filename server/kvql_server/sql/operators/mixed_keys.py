@@ -34,8 +34,10 @@ class _Input:
     def __init__(self) -> None:
         self.kinds = 0
         self.rows = 0
-        self.columns: list[Sequence[Any]] | None = []
-        """The batches that aren't yet in ``_numbers``, or None if there were too many to keep."""
+        self.columns: list[Sequence[Any]] = []
+        """The batches that aren't yet in ``_numbers``."""
+        self.dropped_kinds = 0
+        """The kinds in the batches that came after ``_KEPT_MAX`` rows."""
         self._numbers: dict[int, set[Any]] = {NUMBER: set(), NUMERIC_STRING: set()}
 
     async def numbers(self, kind: int, work: Work) -> set[Any]:
@@ -60,6 +62,7 @@ class MixedKeys:
         self._context = context
         self.comparison = comparison
         self.slots = slots
+        self.has_match = False
         self._inputs = [_Input(), _Input()]
 
     def keep(self, side: int, batches: Sequence[Batch]) -> None:
@@ -85,19 +88,23 @@ class MixedKeys:
             found = kinds_in(column, wanted)
         for kind in (NUMBER, NUMERIC_STRING):
             if kind & found & OPPOSITE[other.kinds] and await self._meets(column, kind, other):
+                self.has_match = True
                 self.comparison.report(self._context.builder.skipped)
         if found and not is_last:
             own.kinds |= found
-            own.rows += batch.size
-            if own.rows > _KEPT_MAX:
-                own.columns = None
-            elif own.columns is not None:
+            if own.rows < _KEPT_MAX:
                 own.columns.append(column)
+            else:
+                own.dropped_kinds |= found
+            own.rows += batch.size
+
+    def needs_second_pass(self, side: int) -> bool:
+        """Return whether the rows of an input that weren't kept could match a value of the other input."""
+        other = self._inputs[1 - side]
+        return not self.has_match and bool(self._inputs[side].dropped_kinds & OPPOSITE[other.kinds])
 
     async def _meets(self, column: Sequence[Any], kind: int, other: _Input) -> bool:
-        """Return whether the other input may have one of a column's values of this kind, as the opposite kind."""
-        if other.columns is None:
-            return True
+        """Return whether the other input has one of a column's values of this kind, as the opposite kind."""
         work = self._context.work
         opposites = await other.numbers(OPPOSITE[kind], work)
         async for values in _pieces(column, work):

@@ -13,6 +13,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values.limits import KEY_BYTES_MAX
 from kvql_server.catalog.records import BY_MEMBERS, Index
 from kvql_server.engines.base import Order, Page
+from kvql_server.engines.index_entries import Search
 from kvql_server.request.memory import Overflow
 from kvql_server.request.time_slices import single
 from kvql_server.sql.expressions import access_path, binder
@@ -210,10 +211,25 @@ class Scan(Operator):
         distinct = {(one.comparison.key, one.path, one.constants): one for one in own}
         return [(paths.index(one.path), one) for one in distinct.values()]
 
-    async def check_kinds(self, lookup: Lookup, sought: Sequence[Any], *, reads_twins: bool = False) -> None:
-        """Report the numeric strings that a lookup of their numbers leaves out, and the reverse.
+    async def check_kinds(self, lookup: Lookup, sought: Sequence[Any]) -> None:
+        """Report the numeric strings that a lookup of their numbers leaves out, and the reverse."""
+        for field, _ in await self._missed_twins(lookup, sought):
+            field.comparison.report(self.context.builder.skipped)
 
-        With ``reads_twins``, the lookup includes ``type_mismatch_detection.doubted``, as it does for constants."""
+    async def _with_twins(self, lookup: Lookup | None, sought: Sequence[Any]) -> Lookup | None:
+        """Extend a lookup to the numeric strings that spell its numbers, and the reverse.
+
+        The conditions then see these rows, and decide whether to refuse the statement, as they do without an index."""
+        if lookup is None or not self.context.builder.compared_fields:
+            return lookup
+        for _, search in await self._missed_twins(lookup, sought):
+            ranges = search.ranges if lookup.others is None else lookup.others.ranges + search.ranges
+            lookup = lookup._replace(others=search._replace(ranges=ranges))
+        return lookup
+
+    async def _missed_twins(self, lookup: Lookup, sought: Sequence[Any]) -> list[tuple[ComparedField, Search]]:
+        """Return the fields for which the index has such values, each with a search that finds them."""
+        missed = []
         transaction = self.context.transaction
         for position, field in self.compared_fields(lookup.declared, lookup.equal):
             if field.constants is None:
@@ -230,10 +246,9 @@ class Scan(Operator):
             prefix = index_type_mismatches.prefix_of(lookup, position)
             if not await index_type_mismatches.contains(find, lookup.declared, prefix, OPPOSITE[kinds]):
                 continue
-            # The condition itself checks the rows that the lookup reads.
-            read = type_mismatch_detection.doubted(values) if reads_twins or field.constants is not None else ()
-            if await index_type_mismatches.contains_twin(find, lookup.declared, prefix, values, read):
-                field.comparison.report(self.context.builder.skipped)
+            if search := await index_type_mismatches.search_for_twins(find, lookup.declared, prefix, values):
+                missed.append((field, search))
+        return missed
 
     async def _pages(self, path: access_path.Path) -> AsyncIterator[Page]:
         if self.given is not None:
@@ -243,15 +258,12 @@ class Scan(Operator):
         if self.chosen is not None and self.chosen_by is not None:
             result = await self.chosen.only()
             lookup = part_for(self.chosen_by, result, self.chosen.use)
-            if lookup is not None:
-                await self.check_kinds(lookup, keys_in(result, self.chosen.use, int) or (), reads_twins=True)
+            lookup = await self._with_twins(lookup, keys_in(result, self.chosen.use, int) or ())
             if lookup is not None and (walk := self._shorter_walk(lookup)) is not None:
                 return self.table.read(path, self.order, walk, None, self.received)
             pages = self.table.read(path, self.order, lookup)
             return pages if lookup or path.keys is not None else _given_up(pages)
-        for scan in (self, *self.branches) if self.context.builder.compared_fields else ():
-            if scan.lookup is not None:
-                await scan.check_kinds(scan.lookup, scan.sought)
+        lookup = await self._with_twins(self.lookup, self.sought)
         values = None if self.chosen is None else keys_in(await self.chosen.only(), self.chosen.use)
         if self.branches and self.lookup is None:
             values = await self._keys_of_branches()
@@ -261,10 +273,10 @@ class Scan(Operator):
         if self.list_items is not None and path.keys is not None:
             return await self.list_items.read(path)
         if self.may_stop and self.lookup is not None and self.context.transaction.abilities.prefers_batches:
-            return self.table.read(path, self.order, self.lookup, self.pushed, self.received, may_stop=True)
+            return self.table.read(path, self.order, lookup, self.pushed, self.received, may_stop=True)
         is_partial = self.may_stop and self.lookup is None and self.pushed is None
         first = self.table.read_first(path, self.order, self.most or 1) if is_partial else None
-        return first or self.table.read(path, self.order, self.lookup, self.pushed, self.received)
+        return first or self.table.read(path, self.order, lookup, self.pushed, self.received)
 
     def _shorter_walk(self, chosen: Lookup) -> Lookup | None:
         """Return ``lookup`` if it has the order of a page, and probably fills it with far fewer pairs than the values
@@ -285,7 +297,8 @@ class Scan(Operator):
     async def _keys_of_branches(self) -> list[str] | None:
         keys: list[str] = []
         for branch in self.branches:
-            async for page in self.table.read(branch.path, "key", branch.lookup):
+            lookup = await branch._with_twins(branch.lookup, branch.sought)
+            async for page in self.table.read(branch.path, "key", lookup):
                 await self.work.turn()
                 keys += page.keys
                 if len(keys) > _CHOSEN_MAX:

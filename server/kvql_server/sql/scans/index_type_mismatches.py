@@ -50,14 +50,17 @@ async def contains(find: Find, index: Index, prefix: str, kinds: int) -> bool:
     return bool(kinds & NUMERIC_STRING) and await _contains_numeric_string(find, index, prefix + index_terms.TEXT)
 
 
-async def contains_twin(find: Find, index: Index, prefix: str, values: Iterable[Any], ignored: Iterable[Any]) -> bool:
-    """Return whether the field that follows ``prefix`` has one of the numbers as a string, or the reverse."""
-    twins = {index_terms.part(twin) for value in values for twin in _twins_of(value)}
-    terms = sorted([prefix + part for part in twins.difference(map(index_terms.part, ignored))])
+async def search_for_twins(find: Find, index: Index, prefix: str, values: Iterable[Any]) -> Search | None:
+    """Return a search for the entries in which the field after ``prefix`` has one of the numbers as a string, or the
+    reverse. Return None if there are no such entries."""
+    terms = sorted({prefix + index_terms.part(twin) for value in values for twin in _twins_of(value)})
+    if not terms:
+        return None
     is_last_field = prefix.count(PART) + 1 == len(index.paths)
     ranges = [entries_of(term) if is_last_field else (term + PART, term + index_terms.UNTIL) for term in terms]
-    found = await find(Search(index, tuple(ranges), FOUND_MAX)) if ranges else None
-    return found is not None and bool(found.keys)
+    search = Search(index, tuple(ranges), FOUND_MAX)
+    found = await find(search)
+    return search if found is None or found.keys else None
 
 
 def _twins_of(value: Any) -> list[Any]:

@@ -392,17 +392,17 @@ class Program:
         if node.op == pb.OP_ANY and len(items) == 2 and not items[0].is_constant:
             is_membership = node.step.argument == (pb.OP_NE if node.step.flags & EVERY else pb.OP_EQ)
             if is_membership and 1 in constants:
-                return ComparisonWitness([0], type_mismatch_detection.Twins(*constants[1]).kinds())
+                return ComparisonWitness([0], type_mismatch_detection.Twins(*constants[1]))
             if is_membership and items[1].rows and untyped.may_mix([items[0].type, items[1].rows[0].type]):
-                return ComparisonWitness([0, 1], 0)
+                return ComparisonWitness([0, 1], type_mismatch_detection.Twins())
         is_equality = node.op in (pb.OP_EQ, pb.OP_NE, pb.OP_DISTINCT, pb.OP_IN) or _kernel_of(node).tests_equality
         if not is_equality or (len(items) > 2 and items[0].is_constant):
             return None
         if not untyped.may_mix([item.type for item in items]):
             return None
         columns = [at for at, item in enumerate(items) if not item.is_constant]
-        kinds = type_mismatch_detection.Twins(*constants.values()).kinds()
-        return ComparisonWitness(columns, kinds) if columns and (kinds or len(columns) > 1) else None
+        twins = type_mismatch_detection.Twins(*constants.values())
+        return ComparisonWitness(columns, twins) if columns and (twins.kinds() or len(columns) > 1) else None
 
     def _constants(self, node: Node, items: list[Item]) -> dict[int, Any] | None:
         """Return the values that the constant operands have beside the others, by their indexes."""

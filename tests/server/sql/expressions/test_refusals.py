@@ -5,9 +5,14 @@ from contextlib import nullcontext
 from typing import Any
 
 import pytest
+from kvql_server.sql.operators import mixed_keys
+from kvql_server.sql.vectors.notice_sample_rows import ComparisonWitness
 from kvql_server.statements.prepared import policy
 
 import kvql
+from kvql.files.writers import delimited
+from kvql.language import manual
+from kvql.values import Json
 from tests.soak import columns
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
@@ -228,3 +233,120 @@ def test_a_streamed_query_fails_at_its_last_row_and_aborts_the_transaction(con: 
     assert outcome(con, "SELECT cty FROM big") == "42703"
     assert outcome(con, "SELECT 1") == "25P02"
     con.execute("ROLLBACK")
+
+
+def repeated(con: kvql.Connection, statement: str) -> Any:
+    """Return the outcome of a statement, which must stay the same once it is prepared."""
+    first, *later = [outcome(con, statement) for _ in range(policy.AFTER + 2)]
+    assert later == [first] * len(later), statement
+    return first
+
+
+@pytest.mark.parametrize("fields", ["", "p", "p, city", "city, p"])
+def test_an_index_leaves_the_decision_to_the_whole_condition(con: kvql.Connection, fields: str) -> None:
+    con.execute("""INSERT INTO big SELECT 'k' || i, {"p": (i), "city": "x"} FROM generate_series(1, 3000) i""")
+    con.execute("""INSERT INTO big VALUES ('other:1', {"p": "7.00", "city": "y"})""")
+    con.execute("""INSERT INTO few VALUES ('f', {"n": 7})""")
+    if fields:
+        con.execute(f"CREATE INDEX ON big ({fields})")
+    expected = {
+        "SELECT key FROM big WHERE p = 7 AND key LIKE 'k%'": ["k7"],
+        "UPDATE big SET z = 1 WHERE p = 7 AND city = 'x' RETURNING key": ["k7"],
+        "SELECT key FROM big WHERE p = 7 AND city = 'x' ORDER BY city LIMIT 1": ["k7"],
+        "SELECT key FROM big WHERE (p = 7 AND city = 'x') OR key = 'k8' ORDER BY key": ["k7", "k8"],
+        "SELECT key FROM big WHERE city = 'x' AND p IN (SELECT n FROM few)": ["k7"],
+        "SELECT b.key FROM few f JOIN big b ON b.p = f.n WHERE b.city = 'x'": ["k7"],
+        "SELECT key FROM big WHERE p = 7": "42883",
+        "SELECT key FROM big WHERE p = 7 AND city = 'y'": "42883",
+        "SELECT key FROM big WHERE p = 7 OR key = 'k8'": "42883",
+        "SELECT key FROM big WHERE p IN (SELECT n FROM few)": "42883",
+        "SELECT b.key FROM few f JOIN big b ON b.p = f.n": "42883",
+    }
+    assert {statement: repeated(con, statement) for statement in expected} == expected
+
+
+def test_a_vectorized_scan_only_rechecks_rows_near_a_constant(
+    con: kvql.Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    con.execute("""INSERT INTO big SELECT 'n' || i, {"z": (i)} FROM generate_series(1, 300) i""")
+    con.execute("""INSERT INTO big SELECT 's' || i, {"z": (i || '.10')} FROM generate_series(1, 300) i""")
+    con.execute("""INSERT INTO big VALUES ('d', {"z": 1000.3})""")
+    original = ComparisonWitness.rows
+    rechecked: list[int] = []
+
+    async def rows(*arguments: Any) -> list[int]:
+        found = await original(*arguments)
+        rechecked.extend(found)
+        return found
+
+    monkeypatch.setattr(ComparisonWitness, "rows", rows)
+    with columns.forced(columns.SMALL):
+        for condition, count in {"z = 5": 1, "z IN (5, 6)": 2, "z <> 5": 600, "z = '5.10'": 1}.items():
+            assert outcome(con, f"SELECT count(*) FROM big WHERE {condition}") == [count]
+        assert not rechecked
+        for condition in ("z = 5.1", "z IN (2, 299.1, 400)", "z = '5'", "z = '1000.30'"):
+            assert outcome(con, f"SELECT count(*) FROM big WHERE {condition}") == "42883", condition
+        assert len(rechecked) == 4
+
+
+@pytest.mark.parametrize(("string", "expected"), [("7", [2]), ("500001", "42883"), ("520000", "42883")])
+def test_a_large_except_needs_a_real_match(
+    con: kvql.Connection, monkeypatch: pytest.MonkeyPatch, string: str, expected: Any
+) -> None:
+    monkeypatch.setattr(mixed_keys, "_KEPT_MAX", 100)
+    large = """SELECT ({"a": (500000 + i)}).a FROM generate_series(1, 20000) i"""
+    assert outcome(con, f"SELECT count(*) FROM (SELECT 'x' UNION ALL SELECT '{string}' EXCEPT {large}) x") == expected
+
+
+@pytest.mark.parametrize("function", ["typeof", "pg_typeof", "json_typeof", "jsonb_typeof"])
+def test_a_type_test_excludes_a_numeric_string_in_either_order(con: kvql.Connection, function: str) -> None:
+    [number] = outcome(con, f"SELECT {function}(qty)::text FROM main WHERE key = 'a'")
+    test = f"{function}(qty) = '{number}'"
+    for condition in (f"qty = 10 AND {test}", f"{test} AND qty = 10", f"qty > 5 AND {test}"):
+        assert repeated(con, f"SELECT key FROM main WHERE {condition}") == ["a"]
+
+
+@pytest.mark.parametrize(
+    ("constant", "cast"),
+    [
+        ("0", "0::integer"),
+        ("-1", "(-1)::integer"),
+        ("1.5", "1.5::numeric"),
+        ("5000000000", "5000000000::numeric"),
+        ("TRUE", "TRUE::boolean"),
+        ("'it''s'", "'it''s'::text"),
+    ],
+)
+@pytest.mark.parametrize("condition", ["value = {}", "value IN ({}, 99)", "{} IN (value)"])
+def test_the_hint_casts_the_constant_that_an_array_contains(
+    con: kvql.Connection, condition: str, constant: str, cast: str
+) -> None:
+    con.execute(f"INSERT INTO mixed VALUES ('one', {constant}), ('array', json_build_array({constant}, 2))")
+    with pytest.raises(kvql.ProgrammingError) as caught:
+        con.execute(f"DELETE FROM mixed WHERE {condition.format(constant)}")
+    assert caught.value.hint.endswith(f"as in {cast}")
+    assert outcome(con, f"DELETE FROM mixed WHERE {condition.format(cast)} RETURNING key") == ["one"]
+
+
+def test_suggested_queries_run_beside_a_collection(con: kvql.Connection) -> None:
+    con.executescript("""PUSH l 1; PUT u {"city": "Ulm"}""")
+    assert outcome(con, dict(manual.TASKS)["search documents"]) == ["u"]
+    documents = delimited.Documents()
+    documents.watch(["value"], [(Json("{}"),)])
+    [notice] = documents.notices
+    assert outcome(con, notice.hint.partition("use ")[2]) == ["a", "b", "c", "u"]
+
+
+@pytest.mark.parametrize(
+    ("expression", "cast"), [("avg({})", "TRY_CAST(x AS numeric)"), ("{} * 2", "TRY_CAST(… AS DECIMAL)")]
+)
+def test_a_string_that_is_no_number_needs_try_cast(con: kvql.Connection, expression: str, cast: str) -> None:
+    hints = {}
+    for key in ("b", "c"):
+        with pytest.raises(kvql.ProgrammingError) as caught:
+            con.execute(f"SELECT {expression.format('qty')} FROM main WHERE key = '{key}'").fetchall()
+        hints[key] = caught.value.hint
+    assert cast in hints["b"]
+    assert "TRY_CAST" not in hints["c"]
+    converted = cast.replace("(x", "(qty").replace("…", "qty")
+    assert outcome(con, f"SELECT {expression.format(converted)} FROM main WHERE key = 'b'") == [None]

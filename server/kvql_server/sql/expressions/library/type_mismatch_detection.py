@@ -136,10 +136,17 @@ class Site(NamedTuple):
             skipped.refusal = error
 
 
-def _look_inside(operand: Json, path: tuple[str | int, ...], scalars: Container[Hashable], skipped: Skipped) -> None:
+def _look_inside(
+    operand: Json,
+    path: tuple[str | int, ...],
+    scalars: Container[Hashable],
+    skipped: Skipped,
+    *,
+    is_constant: bool = False,
+) -> None:
     from kvql_server.sql.expressions.likely_mistakes import compared
 
-    compared.check(operand, path, scalars, skipped)
+    compared.check(operand, path, scalars, skipped, is_constant=is_constant)
 
 
 class Twins:
@@ -201,7 +208,7 @@ class Twins:
             # most documents beside scalars in one namespace end here
             if site.path is not None and (site.path != _WHOLE or value.text[0] == "[" or '"value"' in value.text):
                 self._keys = self._keys or set(map(group_key, meanings(self._constants)))
-                _look_inside(value, site.path, self._keys, skipped)
+                _look_inside(value, site.path, self._keys, skipped, is_constant=True)
             return result
         if self._own is None:
             classes = {_CLASSES.get(type(one)) for one in self._constants}

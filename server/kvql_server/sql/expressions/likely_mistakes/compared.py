@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import ast, errors
 from kvql.language.names import VALUE
 from kvql.node import Node, changed
+from kvql.printer import unparse
 from kvql.values import Json
 from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.comparands import path_to
@@ -30,6 +31,7 @@ _PLACES_MAX: Final = 100
 """The number of different slips that a statement remembers. The names in objects can be data."""
 _EQUALITIES: Final = {"=": False, "<>": True, "IS NOT DISTINCT FROM": False, "IS DISTINCT FROM": True}
 """For each operator, whether it is negated."""
+_CAST_TYPES: Final[dict[type, str]] = {str: "text", bool: "boolean"}
 
 
 @dataclass(frozen=True)
@@ -39,6 +41,8 @@ class Compared(Slip):
     path: Path
     inside: Path
     """The place of the scalar in the operand. It is empty if the scalar is the name of a member."""
+    cast: str = ""
+    """The scalar with a cast to its own type, or empty if it isn't a constant."""
 
     @property
     def subject(self) -> Hashable:
@@ -50,7 +54,9 @@ class Compared(Slip):
         return f"{found} that contains the value you compared it with, but is not equal to that value"
 
     def explicit_spelling(self) -> str:
-        return "to compare whole values, cast the single value, as in 'admin'::text, or cast both fields to text"
+        if not self.cast:
+            return "to compare whole values, cast both sides to text"
+        return f"to compare whole values, cast the constant, as in {self.cast}"
 
     def advice(self) -> str:
         return "to search an array, use x IN path, without parentheses; for an object, compare one of its fields"
@@ -119,41 +125,53 @@ def _is_container(node: ast.Expression) -> bool:
 
 def watch_list(builder: Builder, scalar: Item, listed: Item) -> list[Item]:
     """Add a check to ``scalar IN (listed)``."""
-    return [scalar, checked(builder, partial(_check_listed, path_to(listed)), listed, scalar)]
+    return [scalar, checked(builder, partial(_check_listed, path_to(listed), scalar.is_constant), listed, scalar)]
 
 
-def _check_listed(path: Path, skipped: Skipped, listed: Any, scalar: Any) -> Any:
+def _check_listed(path: Path, is_constant: bool, skipped: Skipped, listed: Any, scalar: Any) -> Any:
     if type(listed) is Json:
-        check(listed, path, (group_key(scalar),), skipped)
+        check(listed, path, (group_key(scalar),), skipped, is_constant=is_constant)
     return listed
 
 
-def check(operand: Json, path: Path, scalars: Container[Hashable], skipped: Skipped) -> None:
+def check(operand: Json, path: Path, scalars: Container[Hashable], skipped: Skipped, *, is_constant: bool) -> None:
     """Count a document if its operand contains one of the scalars, which are given by their ``group_key``."""
     decoded = json_python(operand)
+    found: tuple[Path, Any] | None
     if path == (VALUE,) and type(decoded) is dict:
         # a namespace often has both scalars and documents, so only a field of the same name is suspect
-        inside: Path | None = (VALUE,) if _is_among(decoded.get(VALUE), scalars) else None
+        found = ((VALUE,), decoded[VALUE]) if _is_among(decoded.get(VALUE), scalars) else None
     else:
-        inside = _place_in(decoded, scalars)
-    if inside is None:
+        found = _place_in(decoded, scalars)
+    if found is None:
         return
+    inside, scalar = found
     if len(path) == 1 and ("[*]" in str(path[0]) or ".*" in str(path[0])):  # such an operand has only a name
         path, *further = map(steps_in, str(path[0]).split(".*"))
         for steps in further:
             path += (EACH_MEMBER, *steps)
-    slip = Compared(path, inside)
+    slip = Compared(path, inside, _with_cast(scalar) if is_constant else "")
     if len(skipped.types) >= _PLACES_MAX and slip not in skipped.types:
         slip = next((one for one in skipped.types if isinstance(one, Compared) and one.path == path), slip)
     skipped.types[slip] += 1
+
+
+def _with_cast(scalar: Any) -> str:
+    """Return a scalar as a literal with a cast to its own type, such as ``0::integer``."""
+    literal = unparse(ast.Literal(scalar))
+    if literal.startswith("-"):
+        literal = f"({literal})"
+    if type(scalar) is int and abs(scalar) < 2**31:
+        return f"{literal}::integer"
+    return f"{literal}::{_CAST_TYPES.get(type(scalar), 'numeric')}"
 
 
 def _is_among(value: Any, scalars: Container[Hashable]) -> bool:
     return value is not None and type(value) not in (dict, list) and group_key(value) in scalars
 
 
-def _place_in(container: Any, scalars: Container[Hashable]) -> Path | None:
-    """Return the shortest path to one of the scalars."""
+def _place_in(container: Any, scalars: Container[Hashable]) -> tuple[Path, Any] | None:
+    """Return the shortest path to one of the scalars, and that scalar."""
     waiting: list[tuple[Path, Any]] = [((), container)]
     for path, holder in waiting:  # the list grows
         members = holder.items() if type(holder) is dict else [(EACH, item) for item in holder]
@@ -161,6 +179,6 @@ def _place_in(container: Any, scalars: Container[Hashable]) -> Path | None:
             if type(member) in (dict, list):
                 waiting.append(((*path, step), member))
             elif _is_among(member, scalars):
-                return (*path, step)
-    is_name = type(container) is dict and any(group_key(name) in scalars for name in container)
-    return () if is_name else None
+                return (*path, step), member
+    names = container if type(container) is dict else ()
+    return next((((), name) for name in names if group_key(name) in scalars), None)
