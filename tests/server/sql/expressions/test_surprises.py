@@ -114,9 +114,11 @@ def test_a_prepared_lookup_follows_the_data(con):
     assert reasons(con, query, 2, 71) == []
 
 
-def test_many_writes_get_one_notice(con):
-    cursor = con.executemany("UPDATE c SET name = zip = 5 WHERE key = ?", [(f"k{n}",) for n in range(71, 90)])
-    assert [notice.reason for notice in cursor.notices] == [Reason.STRING_COMPARED_WITH_NUMBER]
+def test_many_writes_stop_at_the_one_that_is_refused(con):
+    con.execute("UPDATE c SET zip = '5' WHERE key = 'k85'")
+    with pytest.raises(kvql.ProgrammingError, match="numeric string with a number"):
+        con.executemany("UPDATE c SET n = 0 WHERE key = ? AND zip <> 5", [(f"k{n}",) for n in range(71, 90)])
+    assert con.execute("SELECT n FROM c WHERE key = 'k85'").fetchall() == [(85,)]
 
 
 @pytest.mark.parametrize(
