@@ -116,7 +116,7 @@ def test_a_prepared_lookup_follows_the_data(con):
 
 def test_many_writes_stop_at_the_one_that_is_refused(con):
     con.execute("UPDATE c SET zip = '5' WHERE key = 'k85'")
-    with pytest.raises(kvql.ProgrammingError, match="numeric string with a number"):
+    with pytest.raises(kvql.ProgrammingError, match="not equal to the number 5"):
         con.executemany("UPDATE c SET n = 0 WHERE key = ? AND zip <> 5", [(f"k{n}",) for n in range(71, 90)])
     assert con.execute("SELECT n FROM c WHERE key = 'k85'").fetchall() == [(85,)]
 
