@@ -30,6 +30,8 @@ class Dialect:
     frozen_rules: bool = False
     edition: int = 1
     """The flags to write into a request and into a stored definition. They are copied, never tested."""
+    has_editions: bool = True
+    """These are KVQL's own rules, today's or the frozen ones. A definition needs no translation between the two."""
 
     # names
     folds_names: bool = False
@@ -164,6 +166,7 @@ class _Postgres(Dialect):
 
     name = stored_name = "postgres"
     postgres = True
+    has_editions = False
 
     folds_names = True
     names_columns_internally = True

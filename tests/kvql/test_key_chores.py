@@ -130,18 +130,21 @@ def doubts_of(run: Any, *arguments: Any) -> int:
 
 
 @pytest.mark.parametrize("filler", ["PUT k{} 1;", "PUT k{} 1 TTL 1h;"])
-def test_a_script_warns_in_the_middle_of_its_writes(connection: Any, filler: str) -> None:
+def test_a_script_stops_in_the_middle_of_its_writes(connection: Any, filler: str) -> None:
     writes = [filler.format(number) for number in range(40)]
     writes[10] = filler.format("::id")
     writes[20] = filler.format("::other")
-    assert doubts_of(connection.executescript, "LET id = 7;" + "".join(writes)) == 1
-    assert connection.execute("COUNT").fetchall() == [(40,)]
+    with pytest.raises(kvql.ProgrammingError, match="parameter :id is not substituted"):
+        connection.executescript("LET id = 7;" + "".join(writes))
+    assert connection.execute("COUNT").fetchall() == [(10,)]
 
 
-def test_every_execution_that_ignores_a_parameter_warns(connection: Any) -> None:
+def test_every_execution_that_ignores_a_parameter_fails(connection: Any) -> None:
     assert [doubts_of(connection.execute, "UPSERT user::id :v", {"v": 5}) for _ in range(5)] == [0] * 5
-    assert [doubts_of(connection.execute, "UPSERT user::id :v", {"v": 5, "id": 7}) for _ in range(5)] == [1] * 5
-    assert doubts_of(connection.executemany, "UPSERT user::id :v", [{"v": 5, "id": 7}]) == 1
+    given = {"v": 5, "id": 7}
+    for run, parameters in [(connection.execute, given)] * 5 + [(connection.executemany, [given])]:
+        with pytest.raises(kvql.ProgrammingError, match="parameter :id is not substituted"):
+            run("UPSERT user::id :v", parameters)
     assert connection.execute("SHOW KEYS").fetchall() == [("user::id",)]
 
 

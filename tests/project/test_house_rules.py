@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from kvql.language.dialects import KVQL, POSTGRES, Dialect
+from kvql.language.dialects import FROZEN, KVQL, POSTGRES, Dialect
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 FOLDERS = ("kvql", "server", "shell", "tests", "bench", "tools", "examples")
@@ -167,7 +167,7 @@ def test_a_use_of_the_flag_is_found(tmp_path: Path) -> None:
 
 def test_each_difference_of_the_dialects_differs_and_is_used() -> None:
     names = Dialect.__annotations__
-    assert [name for name in names if getattr(KVQL, name) == getattr(POSTGRES, name)] == []
+    assert [name for name in names if getattr(KVQL, name) == getattr(POSTGRES, name) == getattr(FROZEN, name)] == []
     used = {name for path in product_files() for name in re.findall(r"\.(\w+)", path.read_text("utf-8"))}
     assert [name for name in names if name not in used] == []
 

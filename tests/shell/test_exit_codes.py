@@ -426,7 +426,7 @@ def test_an_export_to_redirected_output(tmp_path: Path, export: str, redirection
 
 
 @pytest.mark.parametrize(
-    ("mistake", "kept"), [("bad bad", "a\nb\n"), ("SELECT key WHERE value = '1'", "a\nb\n"), ("PUT a 2", "")]
+    ("mistake", "kept"), [("bad bad", "a\nb\n"), ("SELECT key WHERE absent = 1", "a\nb\n"), ("PUT a 2", "")]
 )
 def test_with_continue_only_an_error_of_the_store_fails_a_transaction(kvql: Kvql, mistake: str, kept: str) -> None:
     script = f"PUT z 1; BEGIN; PUT a 1; {mistake}; PUT b 1; COMMIT; ROLLBACK; SHOW KEYS"

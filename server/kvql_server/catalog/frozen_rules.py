@@ -11,20 +11,15 @@ from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.feature_detection import messages_in
+from kvql_server.sql.costing import distinct_calls, uses
 
 AFFECTED: Final = frozenset({pb.OP_DIVIDE, pb.OP_SORT})
-_DISTINCT: Final = 4
-"""The flag of a call with DISTINCT, as in ``kvql.proto``."""
 
 
 def affect_expression(expression: pb.Expression) -> bool:
     """Return whether an expression divides, or sorts the rows of an aggregate or a window."""
-    for step in expression.steps:
-        # Some aggregates sort their distinct values, and so decide where NULL goes.
-        is_sorted = step.op == pb.OP_CALL and step.flags & _DISTINCT and expression.names[step.argument] != "count"
-        if step.op in AFFECTED or is_sorted:
-            return True
-    return False
+    # Some aggregates sort their distinct values, and so decide where NULL goes.
+    return uses(expression, AFFECTED) or any(name != "count" for name in distinct_calls(expression))
 
 
 @lru_cache(maxsize=1024)

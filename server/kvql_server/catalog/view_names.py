@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
+from kvql.language.dialects import dialect_of
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import frozen_rules
@@ -56,7 +57,8 @@ def request_of(view: View) -> pb.Request:
     """Return the query with the present names of its tables. A renamed one has its earlier name as an alias."""
     serialized = a2b_base64(view.query)
     request = pb.Request.FromString(serialized)
-    request.frozen_rules = not (view.edition or request.postgres) and frozen_rules.affect_query(serialized)
+    is_old = dialect_of(request).has_editions and not view.edition
+    request.frozen_rules = is_old and frozen_rules.affect_query(serialized)
     if not view.names:
         return request
     present = {old: new for old, new in zip(view.names, view.reads, strict=True) if old != new}

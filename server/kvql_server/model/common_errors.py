@@ -16,7 +16,7 @@ from typing import Final
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.dialects import POSTGRES, Dialect
+from kvql.language.dialects import Dialect
 from kvql.language.full_names import own_name
 from kvql.language.names import exact, short
 from kvql.result import Notice, skip_notice
@@ -31,7 +31,7 @@ def postgres_message(error: Error) -> str:
 
 def skipped(error: Error, dialect: Dialect) -> Notice:
     """Turn an error into the notice that IF EXISTS or IF NOT EXISTS gives instead."""
-    return skip_notice(postgres_message(error) if dialect is POSTGRES else error.message)
+    return skip_notice(error.message if dialect.has_editions else postgres_message(error))
 
 
 def as_missing(error: Error, kind: str, name: str) -> Error:

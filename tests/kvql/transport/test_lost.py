@@ -270,17 +270,16 @@ def test_a_server_that_stops_and_returns(faulty: FaultyServer, client: Client, m
     assert client.run(GET).rows == [("a", 1)]
 
 
-def test_a_script_ends_where_the_connection_breaks(faulty: FaultyServer, client: Client) -> None:
+def test_a_script_continues_after_the_connection_breaks(faulty: FaultyServer, client: Client) -> None:
     cut = Once("delete")
     faulty.service.cut_before = cut
     statements: list[tuple[ast.Statement, str | None]] = [(put(f"k{i}", i), None) for i in range(10)]
     statements.append((ast.DeleteKeys((L("k0"),)), None))
     statements += [(put(f"l{i}", i), None) for i in range(3000)]
-    [(index, outcome)] = client.run_many(statements)
-    # the ten before it were in the same message and were executed, but their answers are lost
-    assert index == 0 and isinstance(outcome, errors.Error) and outcome.sqlstate == "40003"
-    assert "this and the 9 statements after it" in outcome.message
-    assert client.run(ast.Count()).rows == [(10,)], "nothing behind the break"
+    # The ten before it were in the same message and were executed. Their answers are lost, so they are repeated.
+    outcomes = [outcome for _, outcome in client.run_many(statements)]
+    assert [outcome.row_count for outcome in outcomes] == [1] * len(statements)
+    assert cut.count == 2 and client.run(ast.Count()).rows == [(3009,)]
 
 
 def test_tokens_are_renewed_in_place(faulty: FaultyServer) -> None:

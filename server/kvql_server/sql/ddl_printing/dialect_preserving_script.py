@@ -73,7 +73,7 @@ class ExactScript:
                     yield self._default(subject)
                 case Constraint():
                     yield self._addition(subject)
-                case Index() if dialect_of(subject) is POSTGRES:
+                case Index() if not dialect_of(subject).has_editions:
                     original = self._in[POSTGRES].index(subject)
                     yield (KVQL, text) if self._is_portable(original, text) else (POSTGRES, original)
                 case Index():
@@ -125,7 +125,7 @@ class ExactScript:
                 defaults.append(self._default(field))
                 field = replace(field, default="")
             has_expression = bool(field.default or field.generated)
-            creation = self._in[POSTGRES] if has_expression and dialect is POSTGRES else quoting
+            creation = self._in[POSTGRES] if has_expression and not dialect.has_editions else quoting
             if dialect is first and not added:
                 created.append(creation.column(field))
             else:
@@ -155,7 +155,7 @@ class ExactScript:
     def _is_portable_column(self, field: Field) -> bool:
         if not (field.default or field.generated):
             return True
-        if dialect_of(field) is not POSTGRES:
+        if dialect_of(field).has_editions:
             return needed_dialect(field, self._record) is KVQL
         sql = named(field.type)
         original, translation = self._texts(field)
@@ -170,13 +170,13 @@ class ExactScript:
         return False
 
     def _is_portable_check(self, constraint: Constraint) -> bool:
-        if dialect_of(constraint) is not POSTGRES:
+        if dialect_of(constraint).has_editions:
             return needed_dialect(constraint, self._record) is KVQL
         return not constraint.check or self._is_portable(*self._texts(constraint))
 
     def _is_portable_view(self, translation: str) -> bool:
         assert self._record.query is not None
-        if (dialect := dialect_of_view(self._record.query)) is not POSTGRES:
+        if (dialect := dialect_of_view(self._record.query)).has_editions:
             return dialect is KVQL
         return not self._has_twins and self._is_portable(self._in[POSTGRES].creation(), translation)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from binascii import a2b_base64
 
-from kvql.language.dialects import FROZEN, KVQL, POSTGRES, Dialect, dialect_of
+from kvql.language.dialects import FROZEN, KVQL, Dialect, dialect_of
 from kvql_server.catalog import frozen_rules
 from kvql_server.catalog.records import Constraint, Field, Index, Namespace, View, formula_in
 from kvql_server.catalog.view_names import request_of
@@ -26,7 +26,7 @@ def needed_dialect(part: Part, record: Namespace) -> Dialect:
 def exported_dialect(part: Part, record: Namespace) -> Dialect:
     """Return the dialect for a part in an export. It is the frozen one if possible, which every release can read."""
     dialect = dialect_of(part)
-    return FROZEN if dialect is not POSTGRES and _has_one_meaning(part, record) else dialect
+    return FROZEN if dialect.has_editions and _has_one_meaning(part, record) else dialect
 
 
 def exported_view_dialect(view: View) -> Dialect:

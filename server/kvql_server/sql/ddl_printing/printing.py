@@ -246,7 +246,7 @@ _Columns = tuple[str, tuple[Field, ...]]
 
 
 def _translation(source: Dialect, reader: Dialect) -> Translation:
-    if source.postgres == reader.postgres:  # a definition with frozen rules is printed as it was written
+    if source.has_editions == reader.has_editions:  # a definition with frozen rules is printed as it was written
         return Translation(source, source)
     return ToPostgres(source, reader) if reader.prints_standard_sql else ToKvql(source, reader)
 

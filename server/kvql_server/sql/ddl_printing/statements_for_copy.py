@@ -88,7 +88,7 @@ class Parts:
 
     def _declared(self, part: str, dialect: Dialect, write: Callable[[Printer], str]) -> PartRow:
         statement = write(Printer(self._name, self._record, dialect, spelling=AS_DECLARED))
-        translation = write(Printer(self._name, self._record, KVQL)) if dialect.postgres else None
+        translation = None if dialect.has_editions else write(Printer(self._name, self._record, KVQL))
         return PartRow(part, dialect.stored_name, statement, translation)
 
     def _view(self, printer: Printer) -> str:

@@ -537,7 +537,7 @@ class Builder(CodeWriter):
             optional = children[:-1]
             fields = [self.paths[item.location] for item in children if item.location in self.paths]
             for field in fields:
-                field.alternatives += tuple([step for other in fields for step in other.steps])
+                field.alternatives += tuple([step for path in fields for step in path.steps])
         is_presence_test = node.op in (pb.OP_IS_MISSING, pb.OP_IS_NULL) and node.step.flags & NEGATED
         if is_presence_test and children and children[0].location in self.paths:
             self.paths[children[0].location].is_tested_for_presence = True

@@ -18,6 +18,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Entry
 from kvql_server.model.validation import is_head
 from kvql_server.request.feature_detection import messages_in
+from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.library.refusals import Refusal
 from kvql_server.sql.expressions.trees import CASTS, Node, Slot, walk
@@ -66,10 +67,9 @@ def _only_shows_casts(builder: Builder) -> bool:
         return False
     request = builder.call.statement
     # A column with an alias can be used in a condition.
-    shown = [
-        tree_of(one.expression, 0) for one in request.select.projections if not one.aliased and one.expression.steps
-    ]
-    trees = [tree_of(one, 0) for one in messages_in(request) if type(one) is pb.Expression and one.steps]
+    columns = [one.expression for one in request.select.projections if not one.aliased]
+    shown = [tree_of(one, 0) for one in columns if count_steps(one)]
+    trees = [tree_of(one, 0) for one in messages_in(request) if type(one) is pb.Expression and count_steps(one)]
     return sum(map(_casts_value, shown)) == sum(map(_casts_value, walk(trees, bool))) > 0
 
 
@@ -79,7 +79,9 @@ def _casts_value(node: Node) -> bool:
 
 def watched_content(builder: Builder, code: str, value: str) -> str:
     """Return code that computes the same as ``code``, and refuses the statement if ``value`` is a summary."""
-    if not builder.checks_mistakes or _asks_for_type(builder):
+    # PURGE reports by itself that it hasn't searched the members.
+    is_purge = builder.call is not None and builder.call.statement.HasField("purge_rows")
+    if is_purge or not builder.checks_mistakes or _asks_for_type(builder):
         return code
     builder.watches_summaries = builder.reads_contents = True
     return f"{builder.bind(_noted_content)}({code}, {value}, skipped)"

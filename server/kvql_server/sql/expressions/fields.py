@@ -18,8 +18,8 @@ import msgspec
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.names import quoted, short
-from kvql.values import INTEGER_MAX, INTEGER_MIN, Json, check_decimal, display
+from kvql.language.names import VALUE, quoted, short
+from kvql.values import INTEGER_MAX, INTEGER_MIN, Json, check_decimal, display, quote
 from kvql.values.intervals import stored_text
 from kvql.values.times import is_infinite
 from kvql_server.sql.expressions.library.lengths import JSON_BYTES_MAX, check_length, total_length
@@ -449,3 +449,15 @@ def json_array(items: Iterable[Any], bytes_max: int = JSON_BYTES_MAX) -> Json:
     values = list(items)
     check_length(total_length(values), bytes_max)
     return Json.dump([plain(value) for value in values])
+
+
+def in_brackets(steps: tuple[str | int, ...], document: str = VALUE) -> str:
+    """Return the spelling of a field that is never taken for a mistake, such as ``value['cty']``."""
+    wild: dict[str | int, str] = {EACH: "[*]", EACH_MEMBER: ".*"}
+    return document + "".join([wild.get(step) or f"[{_subscript(step)}]" for step in steps])
+
+
+def _subscript(step: str | int) -> str:
+    if isinstance(step, int):
+        return str(step)
+    return f"{quote(step)}::text" if resembles_path(step) else quote(step)

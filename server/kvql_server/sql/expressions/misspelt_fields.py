@@ -17,8 +17,8 @@ from kvql.errors import Error, Reason
 from kvql.language.names import VALUE, is_slip, short
 from kvql.protocol import phrases
 from kvql.support.records import NamedTuple
-from kvql.values import Json, Value, quote
-from kvql_server.sql.expressions.fields import EACH, EACH_MEMBER, IN_TEXT, FieldPath, resembles_path, shown, steps_in
+from kvql.values import Json, Value
+from kvql_server.sql.expressions.fields import EACH, IN_TEXT, FieldPath, in_brackets, resembles_path, shown, steps_in
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
@@ -146,15 +146,3 @@ def _written(parts: Sequence[str]) -> str:
     from kvql.printer import unparse
 
     return unparse(ast.Column(tuple(parts)))
-
-
-def in_brackets(steps: Steps, document: str = VALUE) -> str:
-    """Return the spelling of a field that is never taken for a mistake, such as ``value['cty']``."""
-    wild: dict[str | int, str] = {EACH: "[*]", EACH_MEMBER: ".*"}
-    return document + "".join([wild.get(step) or f"[{_subscript(step)}]" for step in steps])
-
-
-def _subscript(step: str | int) -> str:
-    if isinstance(step, int):
-        return str(step)
-    return f"{quote(step)}::text" if resembles_path(step) else quote(step)

@@ -48,7 +48,7 @@ def has_one_meaning(condition: Node, scope: Scope, first: Rules, second: Rules) 
     """Return whether both rules surely give a condition the same result in every row."""
     if first == second:
         return True
-    if not (first.dialect.postgres or second.dialect.postgres):  # the frozen rules and today's
+    if first.dialect.has_editions and second.dialect.has_editions:  # the frozen rules and today's
         return not any(one.op in frozen_rules.AFFECTED for one in walk([condition], bool))
     tests = [one for one in walk([condition], lambda one: one.op in _LOGIC) if one.op not in _LOGIC]
     try:

@@ -81,7 +81,7 @@ def _formula(stored: str, fields: tuple[Field, ...], dialect: Dialect, rules: Ru
     parts = [one.unwrapped for one in walk([root], bool)]
     ignores_rules = all(_ignores_rules(one.node) for one in parts)
     reads_padding = any(casts.is_read_raw(one.type.declared, Rules()) for one in parts)
-    if dialect.postgres != rules.dialect.postgres and (reads_padding or not ignores_rules):
+    if dialect.has_editions != rules.dialect.has_editions and (reads_padding or not ignores_rules):
         return None
     if dialect is not rules.dialect and divides_fields(stored, fields):
         return None

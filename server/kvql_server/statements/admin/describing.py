@@ -71,7 +71,7 @@ async def show_create(transaction: Transaction, call: Call) -> Result:
         if field.identity == ON_NULL
         and await sequences.free_name(schema, name, field.name) != sequence_name(name, field.name)
     ]
-    if command.with_rules or not call.dialect.postgres:
+    if command.with_rules or call.dialect.has_editions:
         script = ExactScript(name, record, counters, tables)
         lines = [(dialect, f"{text};") for dialect, text in script.lines(options, taken)]
         if command.with_rules:
@@ -205,12 +205,12 @@ def _as_declared(name: str, record: Namespace, tables: Mapping[str, Namespace]) 
     for field in record.fields:
         if field.collation:
             yield FROZEN.stored_name, f"collation {field.name}", collate(field.collation)
-        if (field.default or field.generated) and (dialect := dialect_of(field)).postgres:
+        if (field.default or field.generated) and not (dialect := dialect_of(field)).has_editions:
             yield dialect.stored_name, f"column {field.name}", printer(dialect).expression(field)
     for constraint in record.constraints:
-        if constraint.check and (dialect := dialect_of(constraint)).postgres:
+        if constraint.check and not (dialect := dialect_of(constraint)).has_editions:
             yield dialect.stored_name, f"constraint {constraint.name}", printer(dialect).constraint(constraint)
-    if record.query is not None and (dialect := dialect_of_view(record.query)).postgres:
+    if record.query is not None and not (dialect := dialect_of_view(record.query)).has_editions:
         yield dialect.stored_name, "view", printer(dialect).view(tables)
 
 

@@ -13,7 +13,8 @@ from datetime import datetime
 from itertools import compress
 from typing import Any, Final
 
-from kvql.errors import DOUBT, Error
+from kvql import errors
+from kvql.errors import Error
 from kvql.language.names import short, sql_name
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
@@ -82,10 +83,11 @@ class Condition:
         self.builder.variables[SAME_CALL] = self._calls
         self._states: CommitStates = {}
         self.builder.variables[COMMIT_STATES] = self._states
-        self._test = expressions.test_function(self.builder, self.builder.program(where, 0).truth)
         tree = tree_of(where)
-        terms = terms_of(tree)
         constants = Builder.of(call, Scope(), now, places=False)
+        _refuse_changes_as_number(constants, tree)
+        self._test = expressions.test_function(self.builder, self.builder.program(where, 0).truth)
+        terms = terms_of(tree)
         self.revisions = _range(constants, terms, "revision")
         self._required = _required_arguments(constants, terms, AFFECTED_BY)
         """The arguments of those calls of ``affected_by`` that every selected commit must satisfy."""
@@ -98,7 +100,7 @@ class Condition:
         """The only users whose commits can satisfy the condition, or None if it doesn't name any."""
         least = {kind: _range(constants, terms, kind).start for kind in ("inserted", "updated", "deleted")}
         self._least = [(kind, count) for kind, count in least.items() if count]
-        self.notices = _changes_used_as_number(constants, tree)
+        self.notices: list[Notice] = []
         self.keys: Keys | None = None
         used = {path[0] for _, path in self.builder.paths if path}
         has_columns = any(field.name in used for field in columns)
@@ -232,8 +234,8 @@ def _unpadded(path: Path, fields: Sequence[Field]) -> list[Notice]:
     return []
 
 
-def _changes_used_as_number(builder: Builder, tree: Node) -> list[Notice]:
-    """Return a notice if a condition compares a JSON object, ``changes`` or ``changes.orders``, with a number."""
+def _refuse_changes_as_number(builder: Builder, tree: Node) -> None:
+    """Raise an error if a condition compares a JSON object, ``changes`` or ``changes.orders``, with a number."""
     waiting = [tree]
     while waiting:
         node = waiting.pop()
@@ -246,8 +248,7 @@ def _changes_used_as_number(builder: Builder, tree: Node) -> list[Notice]:
             hint = "to filter by the number of changed rows, compare inserted + updated + deleted instead"
             if len(column.parts) > 1:
                 hint = "compare one of its counts instead, by adding .inserted, .updated or .deleted"
-            return [Notice(message, hint, DOUBT)]
-    return []
+            raise errors.error(errors.UNKNOWN_FUNCTION, message, hint=hint)
 
 
 def _is_object_of_counts(node: Node) -> bool:

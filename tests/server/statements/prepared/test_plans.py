@@ -137,27 +137,20 @@ def test_each_class_that_needs_no_saving_is_listed_under_its_current_name(name):
 
 @pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 @pytest.mark.parametrize(
-    ("text", "has_notice"),
+    "text",
     [
-        ("SELECT key FROM docs WHERE zip = ? + 5200", False),
-        ("SELECT key FROM docs WHERE n = ?", False),
-        ("SELECT a.key FROM docs a JOIN docs b ON a.zip = b.n + ?", False),
-        ("SELECT (n + ?) / 100 FROM docs", True),
+        "SELECT key FROM docs WHERE zip = ? + 5200",
+        "SELECT key FROM docs WHERE n = ?",
+        "SELECT a.key FROM docs a JOIN docs b ON a.zip = b.n + ?",
+        "SELECT (n + ?) / 100 FROM docs",
     ],
 )
-def test_a_plan_on_untyped_fields_is_kept_and_repeats_its_notice(con, plannings, text, has_notice):
+def test_a_plan_on_untyped_fields_is_kept(con, plannings, text):
     con.executescript("""CREATE NAMESPACE docs; INSERT INTO docs (key, value) VALUES ('a', {"zip": "05201", "n": 1})""")
-
-    def notices(number):
-        cursor = con.execute(text, [number])
-        cursor.fetchall()
-        return [notice.message for notice in cursor.notices if notice.reason]
-
-    expected = [notices(number) for number in (1, 2)]
+    expected = [con.execute(text, [number]).fetchall() for number in (1, 2)]
     plannings.clear()
-    assert [notices(number) for number in (1, 2)] == expected
+    assert [con.execute(text, [number]).fetchall() for number in (1, 2)] == expected
     assert not plannings
-    assert bool(expected[0]) == has_notice
 
 
 @pytest.mark.parametrize("text", QUERIES)

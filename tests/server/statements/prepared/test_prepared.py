@@ -323,8 +323,10 @@ def test_long_constants_are_left_to_the_executor(con, answered):
 def test_constants_that_only_python_calls_equal_do_not_share_a_function(first, second):
     with kvql.connect(":memory:", autocommit=True) as con:
         con.executescript("CREATE TABLE t (x INTEGER); INSERT INTO t VALUES (1)")
-        found = [con.execute("SELECT x FROM t WHERE x = ANY (?)", [one]).fetchall() for one in [first] * 6 + [second]]
-        assert found == [[(1,)]] * 6 + [[]]
+        query = "SELECT x FROM t WHERE x = ANY (?)"
+        assert [con.execute(query, [first]).fetchall() for _ in range(6)] == [[(1,)]] * 6
+        with pytest.raises(kvql.ProgrammingError, match="x cannot be BOOLEAN"):
+            con.execute(query, [second])
 
 
 @pytest.mark.parametrize("special", range(1, 4))

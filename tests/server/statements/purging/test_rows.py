@@ -244,17 +244,15 @@ def test_an_open_reader_keeps_its_snapshot_but_no_file(folder):
     assert not folder("VACUUM") and not folder.holders("secret")
 
 
-@pytest.mark.parametrize(
-    ("story", "field", "hint"),
-    [("SELECT 1", "version", "did you mean key.version?"), ("DELETE bob", "version", "did you mean key.version?")],
-)
 @pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
-def test_an_absent_field_gets_a_notice(store, story, field, hint):
+def test_a_field_with_the_name_of_metadata_is_reported(store):
     store('PUT bob {"age": 1}')
-    store(story)
-    notices = store.con.execute(f"PURGE FROM main WHERE key = 'bob' AND {field} IS NULL").notices
-    absent = [(one.message, one.hint) for one in notices if "field" in one.message]
-    assert absent == [(f"no row has a field {field}", hint)]
+    purge = "PURGE FROM main WHERE key = 'bob' AND version IS NULL"
+    with pytest.raises(kvql.ProgrammingError, match=r"key\.version"):
+        store.con.execute(purge)
+    store("DELETE bob")
+    absent = [(one.message, one.hint) for one in store.con.execute(purge).notices if "field" in one.message]
+    assert absent == [("no row has a field version", "did you mean key.version?")]
 
 
 @pytest.mark.parametrize("story", ["SELECT 1", "DELETE bob"])

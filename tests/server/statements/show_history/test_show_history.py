@@ -165,8 +165,8 @@ def test_a_table_that_lives_for_one_commit_hides_no_text(con: Any) -> None:
     ["changes > 1", "1 < changes", "changes = 3", "changes.bills BETWEEN 1 AND 5", "revision < 0 OR changes >= :n"],
 )
 @pytest.mark.parametrize("command", ["SHOW HISTORY", "RESTORE REVISION"])
-def test_comparing_changes_with_a_number_gives_a_notice(con: Any, command: str, condition: str) -> None:
-    with pytest.warns(kvql.ResultWarning, match=r"(?s)is a JSON object.*HINT: .*inserted"):
+def test_comparing_changes_with_a_number_is_refused(con: Any, command: str, condition: str) -> None:
+    with pytest.raises(kvql.ProgrammingError, match=r"(?s)is a JSON object.*HINT: .*inserted"):
         con.execute(f"{command} WHERE {condition}", {"n": 1} if ":n" in condition else None)
 
 

@@ -44,7 +44,7 @@ def rules_of(request: pb.Request) -> Rules:
     dialect = dialect_of(request)
     if dialect is KVQL:
         return OWN
-    if not dialect.postgres:
+    if dialect.has_editions:
         return Rules(dialect)
     zone = "" if request.time_zone.upper() in ("UTC", "ETC/UTC", "GMT") else request.time_zone
     return Rules(dialect, zone, request.day_first, request.iso_intervals, request.escapes_bytes)

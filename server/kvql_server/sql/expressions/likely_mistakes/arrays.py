@@ -13,6 +13,7 @@ from kvql.language.names import short
 from kvql.node import Node
 from kvql.values import Json
 from kvql_server.sql.expressions.code_fragments import Item
+from kvql_server.sql.expressions.fields import in_brackets
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.likely_mistakes.base import (
     Names,
@@ -24,7 +25,6 @@ from kvql_server.sql.expressions.likely_mistakes.base import (
     name_of,
     path_of,
 )
-from kvql_server.sql.expressions.misspelt_fields import in_brackets
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder

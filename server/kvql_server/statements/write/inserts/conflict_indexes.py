@@ -59,7 +59,7 @@ def _is_named(index: Index, columns: set[Form], conflict: pb.OnConflict, scope: 
     if has_expressions or (index.condition and conflict.HasField("target_where")):
         # the index may come from a dump or another port, with casts that only the other dialect adds by itself
         with suppress(errors.Error):
-            return _matches(index, columns, conflict, scope, KVQL if scope.dialect is POSTGRES else POSTGRES)
+            return _matches(index, columns, conflict, scope, POSTGRES if scope.dialect.has_editions else KVQL)
     return False
 
 
