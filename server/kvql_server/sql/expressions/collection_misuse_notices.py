@@ -115,8 +115,14 @@ def note_chosen(builder: Builder, programs: Iterable[Program], target: Slot, ent
 
     names = [node for one in programs if one.wanted == TRUE and one.names for node in one.names.values()]
     columns = [node.reference.found.column for node in names if node.reference is not None and target in node.slots]
-    if "value" in columns and not _asks_for_type(builder):
+    if "value" in columns and not (_asks_for_type(builder) or _reads_members(builder)):
         builder.skipped.doubts[MET_SUMMARY] = MET_SUMMARY
+
+
+def _reads_members(builder: Builder) -> bool:
+    """Return whether the statement has MEMBERS OF, and so chooses collections on purpose."""
+    messages = () if builder.call is None else messages_in(builder.call.statement)
+    return any(type(one) is pb.Source and one.kind == pb.Source.MEMBERS for one in messages)
 
 
 def _asks_for_type(builder: Builder) -> bool:

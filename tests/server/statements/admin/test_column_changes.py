@@ -130,12 +130,10 @@ def test_a_new_index_has_the_rows_that_others_commit_first(con, tmp_path, monkey
     with kvql.connect(tmp_path / "store", autocommit=True) as other:
         other.execute("INSERT INTO posts SELECT 'k' || n, 't' || n, '' FROM generate_series(1, 300) n")
     assert bool(bulk_commits) == is_bulk
-    if is_bulk:  # it does not keep the unfinished indexes of others
-        with pytest.raises(kvql.Error, match="40001"):
-            con.execute("COMMIT")
-        con.executescript(f"BEGIN; {MIGRATION}")
-    con.execute("COMMIT")
+    con.execute("COMMIT")  # a bulk commit drops the unfinished indexes of others, so this builds them again
     assert rows(con, "SELECT id FROM posts WHERE heading IN ('one', 't7')") == [("a",), ("k7",)]
+    with pytest.raises(kvql.IntegrityError):
+        con.execute("INSERT INTO posts (id, heading) VALUES ('z', 't9')")
 
 
 def test_a_table_that_is_altered_renamed_and_dropped_at_once_comes_back(con):
