@@ -15,7 +15,6 @@ from kvql.files.definitions.steps import Step
 from kvql.files.description import Description
 from kvql.files.host import Session
 from kvql.files.pages import Findings
-from kvql.language.dialects import KVQL
 from kvql.language.names import TABLE_NAME, likely_meant, listed, sql_table
 from kvql.node import found
 from kvql.values import display
@@ -169,7 +168,7 @@ class Target:
                 if self._session.transaction_state != "none" or e.sqlstate[:2] not in ("0A", "23", "3F", "42"):
                     raise
                 message = f"could not add {part} to table {self.name}: {e.message}"
-                rules = "" if step.dialect is KVQL else f"PRAGMA rules = {step.dialect.name}; "
+                rules = f"PRAGMA rules = {step.dialect.name}; " if step.needs_pragma else ""
                 self._findings.warn(message, f"to add it later, run: {rules}{unparse(step.statement)}")
 
     def highest_generated(self) -> int:

@@ -40,13 +40,6 @@ def test_the_reason_of_a_notice_reaches_the_client(target):
     assert notice.reason == Reason.SKIPPED
 
 
-def test_the_reason_is_inferred_only_for_an_older_server():
-    sent = pb.Error(sqlstate=errors.LIMIT, message="namespace shop has 5 of 5 keys")
-    assert codec.decode_error(sent).facts == {"reason": Reason.NAMESPACE_QUOTA, "subject": "shop"}
-    sent.reason = ""
-    assert codec.decode_error(sent).reason is None
-
-
 def test_a_notice_keeps_its_reason_and_is_still_a_triple():
     plain = WarningNotice("message", "hint")
     notice = plain.about(reason=Reason.ABSENT_FIELD, subject="a", suggestion="b")

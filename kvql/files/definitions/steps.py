@@ -12,7 +12,7 @@ from kvql.errors import Error, Reason
 from kvql.files.host import Session
 from kvql.language.dialects import KVQL, Dialect
 from kvql.language.full_names import full_name, schema_of
-from kvql.node import changed
+from kvql.node import changed, found
 from kvql.parser import parse
 from kvql.result import Result
 
@@ -41,6 +41,12 @@ class Step(NamedTuple):
 
     statement: ast.Statement
     dialect: Dialect = KVQL
+
+    @property
+    def needs_pragma(self) -> bool:
+        """Whether a script must name the rules. In the parts of a table, the frozen ones only affect division."""
+        divides = any(operator == "/" for chain in found(self.statement, ast.Chain) for operator, _ in chain.rest)
+        return self.dialect is not KVQL and (divides or not self.dialect.has_editions)
 
     def run(self, session: Session) -> Result:
         index = self.statement

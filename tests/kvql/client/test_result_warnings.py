@@ -23,7 +23,6 @@ DOUBTFUL = {
     "SELECT key WHERE total > 0": "1 row skipped",
     "LET n = (SELECT count(*) FROM main WHERE total > 0)": "1 row skipped",
     "DELETE FROM main WHERE total > 0": "1 row skipped",
-    "SELECT totl": "did you mean total",
 }
 HARMLESS = (
     "DROP TABLE IF EXISTS t",

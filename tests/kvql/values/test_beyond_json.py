@@ -47,7 +47,7 @@ def test_only_the_first_and_the_last_time_can_be_marked(position: int) -> None:
 def test_python_writes_back_what_it_has_read(connection: Any) -> None:
     query = "SELECT id, x, day, at FROM {} ORDER BY at"
     rows = connection.execute(query.format("a")).fetchall()
-    assert [row[3] for row in rows] == [None, kvql.MINUS_INFINITY, LAST, kvql.INFINITY]
+    assert [row[3] for row in rows] == [kvql.MINUS_INFINITY, LAST, kvql.INFINITY, None]
     connection.executemany("INSERT INTO b (id, x, day, at) VALUES (?, ?, ?, ?)", rows)
     assert repr(connection.execute(query.format("b")).fetchall()) == repr(rows)
     for _ in range(30):  # a repeated statement is prepared

@@ -46,7 +46,7 @@ def test_kvql_reads_it_as_null(con, own):
     assert own.execute("SELECT count(j) FROM docs").fetchall() == [(len(TEXTS) - 2,)]
     assert "index" in str(own.execute("EXPLAIN SELECT id FROM docs WHERE j IS NULL").fetchall())
     assert own.execute("SELECT id FROM docs WHERE j IS NULL ORDER BY id").fetchall() == [(0,), (11,)]
-    assert own.execute("SELECT id FROM docs ORDER BY j, id LIMIT 2").fetchall() == [(0,), (11,)]
+    assert own.execute("SELECT id FROM docs ORDER BY j NULLS FIRST, id LIMIT 2").fetchall() == [(0,), (11,)]
     assert own.execute("SELECT jsonb_typeof(j) FROM docs WHERE id = 0").fetchall() == [("null",)]
     assert own.execute("UPDATE docs SET j['a'] = 1 WHERE id = 0 RETURNING j").fetchall() == [({"a": 1},)]
 
