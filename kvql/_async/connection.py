@@ -31,7 +31,6 @@ from kvql.errors import (
     Warning,
 )
 from kvql.result import Result
-from kvql.support.warning import emit
 from kvql.values import Json
 
 if TYPE_CHECKING:
@@ -482,6 +481,8 @@ class AsyncConnection:
         """Roll back the open transaction, if there is one."""
         self._check_open()
         if self.transaction_state == "none" and self._isolation_level is None:
+            from kvql.support.warning import emit
+
             emit(errors.TransactionWarning(_NOTHING_TO_UNDO))
         await self._roll_back_open(timeout)
 

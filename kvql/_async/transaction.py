@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.protocol.repeating import IS_REPEAT, TAKES_TURN
-from kvql.support.warning import emit
 
 if TYPE_CHECKING:
     from kvql._async.connection import AsyncConnection
@@ -124,6 +123,8 @@ class AsyncAttempts(Generic[C]):
         else:
             can_help = connection._has_retries
         if self._needs_turn and not can_help:
+            from kvql.support.warning import emit
+
             emit(errors.TransactionWarning(_NOT_REPEATED))
 
     async def _abandon(self) -> None:
@@ -225,6 +226,8 @@ class AsyncAttempts(Generic[C]):
             if not self._looped and failure.sqlstate == errors.CONFLICT:
                 failure.hint = "retry the transaction: async for attempt in con.transaction(retries=5)"
                 if self._needs_turn and self._connection is not None and self._connection._client.is_local:
+                    from kvql.support.warning import emit
+
                     emit(errors.TransactionWarning(_NOT_REPEATED))  # the block has lost the turn
             elif self._looped and self._left > 0:
                 self._left -= 1

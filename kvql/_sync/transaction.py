@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.protocol.repeating import IS_REPEAT, TAKES_TURN
-from kvql.support.warning import emit
 
 if TYPE_CHECKING:
     from kvql._sync.connection import Connection
@@ -125,6 +124,8 @@ class Attempts(Generic[C]):
         else:
             can_help = connection._has_retries
         if self._needs_turn and not can_help:
+            from kvql.support.warning import emit
+
             emit(errors.TransactionWarning(_NOT_REPEATED))
 
     def _abandon(self) -> None:
@@ -226,6 +227,8 @@ class Attempts(Generic[C]):
             if not self._looped and failure.sqlstate == errors.CONFLICT:
                 failure.hint = "retry the transaction: for attempt in con.transaction(retries=5)"
                 if self._needs_turn and self._connection is not None and self._connection._client.is_local:
+                    from kvql.support.warning import emit
+
                     emit(errors.TransactionWarning(_NOT_REPEATED))  # the block has lost the turn
             elif self._looped and self._left > 0:
                 self._left -= 1

@@ -110,6 +110,9 @@ _WRAPPERS: Final = frozenset({ast.Explain, ast.DryRun, ast.CheckAccess})
 _SUSPECT_VALUE: Final = re.compile(r"[\s')](?:[@+*]|[-/%]=|[vV][aA][lL][uU][eE][-+*/%])").search
 _SUSPECT_OPTION: Final = lazy_pattern(r"--[a-zA-Z]")
 _COMMENT_AFTER: Final = lazy_pattern(r"[ \t]*(--[a-zA-Z][^\n]*)")
+may_be_misread: Final = re.compile(r"(?i)[-@+*/%]|value|anti|semi|asof|batches").search
+"""Finds something in every statement that ``misreadings`` refuses for its own text. It saves most statements a call."""
+is_before_comment: Final = re.compile(r"[ \t]*--").match
 
 
 def comment_after(text: str, at: int) -> str:

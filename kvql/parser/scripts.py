@@ -30,6 +30,8 @@ _LONG: Final = 1 << 16
 """From this number of characters on, a statement is not parsed again before its end has arrived."""
 _HEAD: Final = 200
 
+_OF_DUMPS: Final = ("postgres", "sqlite")
+
 
 class Parsed(NamedTuple):
     """One statement of a script. Either ``statement`` contains its syntax tree, or ``error`` its syntax error."""
@@ -104,7 +106,7 @@ class Reading:
     @property
     def is_dump(self) -> bool:
         """Whether the script has the syntax of another system at this point."""
-        return self.rules in ("postgres", "sqlite")
+        return self.rules in _OF_DUMPS
 
     def rules_for(self, first: Parsed) -> str:
         """Recognise a dump by its first statement."""
@@ -396,7 +398,7 @@ class Reader:
 
     def _by_rules(self, reading: Reading) -> Iterator[Parsed | Columns]:
         while True:
-            if reading.is_dump:
+            if reading.rules in _OF_DUMPS:
                 from kvql.parser.dumps import reader
 
                 yield Parsed(UseRules(reading.rules), None, Span(self.offset + self.at, self.offset + self.at), "")
@@ -406,7 +408,7 @@ class Reader:
                 if type(item) is Parsed and (is_first or type(item.statement) is UseRules):
                     asked = item.statement
                     reading.rules = asked.name if type(asked) is UseRules else reading.rules_for(item)
-                    if reading.is_dump:
+                    if reading.rules in _OF_DUMPS:
                         self.at = max(0, item.span.start - self.offset)  # read it again by these rules
                         break
                 yield item
@@ -439,7 +441,8 @@ class Reader:
                         break
                     if tokens > 20 or end - start > 100 or text.find("(", start, end) >= 0:
                         node = _check(node, text[start:end], 0, end - start, tokens, None, self._most)
-                    checks.misreadings(node, text, start, end, following, start, is_export=self._is_export)
+                    if checks.may_be_misread(text, start, following) or checks.is_before_comment(text, following):
+                        checks.misreadings(node, text, start, end, following, start, is_export=self._is_export)
                 except (Refused, Error):
                     break
                 span = tuple.__new__(Span, (start + self.offset, end + self.offset))
@@ -516,7 +519,7 @@ class Reader:
         self.at = min(split.end + 1, len(self.text))
         own = self.text[start : split.end].rstrip()
         where = Span(start + self.offset, start + self.offset + len(own))
-        after = checks.comment_after(self.text, self.at)
+        after = checks.comment_after(self.text, self.at) if checks.is_before_comment(self.text, self.at) else ""
         yield parse_one(own, where, most=self._most, after=after, is_export=self._is_export)
         return self.ended and self.at >= len(self.text)
 
@@ -570,7 +573,7 @@ def parse_one(
             # the parser found an earlier `;` than the function ``extent``; this means that a quote in the statement is
             # wrong
             raise Refused
-        if not postgres:
+        if not postgres and (after or checks.may_be_misread(text)):
             checks.misreadings(node, text, start, end, following, after=after, is_export=is_export)
         return Parsed(node, None, Span(where.start, where.start + end), text[:end])
     except Refused:

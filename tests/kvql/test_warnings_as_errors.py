@@ -38,8 +38,8 @@ def test_a_notice_follows_the_filters(notice, category):
 def test_a_script_stops_at_the_statement_that_warns():
     padding = "".join(f"UPSERT k{number} {number};\n" for number in range(2000))
     with kvql.connect(":memory:", autocommit=True) as con:
-        with raising(match="user::id"):
-            con.executescript(padding + "PUT user::id 1;\nPUT later 1;\nPUT last 1;", {"id": 5})
+        with raising(match="rows skipped"):
+            con.executescript(padding + "DELETE FROM main WHERE value > 'a';\nPUT later 1;\nPUT last 1;")
         assert con.get("later") is None
 
 

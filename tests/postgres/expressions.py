@@ -42,7 +42,9 @@ _ANY_TYPE = (
 _SCALAR = ("nullif({same}, {same})", "«greatest¦least»({same}, {same})")
 _TEMPLATES = {
     INT: (
-        "({int} «+¦-» {int})", "({int} «+¦-» {int})", "({int} * «2¦3¦(-1)»)", "({int} «/¦%» nullif({int}, 0))",
+        "({int} «+¦-» {int})", "({int} «+¦-» {int})", "({int} * «2¦3¦(-1)»)",
+        # Without the casts, the fields of documents would keep the fraction.
+        "({int}::bigint «/¦%» nullif({int}, 0)::bigint)::int",
         "(- {int})", "abs({int})", "mod({int}, 3)", "sign({int})::int", "«length¦char_length¦ascii»({text})",
         "position({text} IN {text})", "strpos({text}, 'n')", "«floor¦ceil¦round¦trunc»({numeric})::int",
         "CAST({numeric} AS integer)", "jsonb_array_length(«{tags}¦{items}»)", "({prefs} ->> 'size')::int",
@@ -200,7 +202,7 @@ class Expressions:
         column = self.pick([one for one in scope.columns if one.type in kinds] or [Column("", kinds[0])])
         if not column.text:
             return Column(f"coalesce({self.pick(_CONSTANTS[column.type])}, NULL)", column.type)
-        forms = {INT: "(§ «% 2¦/ 2¦+ 1»)", TEXT: "«lower(§)¦left(§, 1)»", TIME: "date_trunc('month', §)"}
+        forms = {INT: "(§« % 2¦::int / 2¦ + 1»)", TEXT: "«lower(§)¦left(§, 1)»", TIME: "date_trunc('month', §)"}
         if column.type in forms and self.chance(0.25):
             return Column(self.fill(forms[column.type], scope).replace("§", column.text), column.type)
         return column

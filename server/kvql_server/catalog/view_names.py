@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from kvql.language.dialects import dialect_of
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog import frozen_rules
 from kvql_server.catalog.records import Field, View
 
 
@@ -55,6 +54,8 @@ def sights(view: View) -> dict[str, Sight]:
 
 def request_of(view: View) -> pb.Request:
     """Return the query with the present names of its tables. A renamed one has its earlier name as an alias."""
+    from kvql_server.catalog import frozen_rules
+
     serialized = a2b_base64(view.query)
     request = pb.Request.FromString(serialized)
     is_old = dialect_of(request).has_editions and not view.edition

@@ -20,7 +20,6 @@ from kvql.support.records import NamedTuple
 from kvql.values import Type, display
 from kvql.values.limits import KEY_BYTES_MAX
 from kvql_server.catalog.records import Index
-from kvql_server.request.key_rule import padded, padded_column
 from kvql_server.request.memory import Memory, Overflow
 from kvql_server.request.running_request import PIECE_ROWS, Work
 from kvql_server.request.time_slices import SEARCHED_BYTES
@@ -649,6 +648,8 @@ class KeyJoin(Join):
         digits = list({display(value) for value in values if type(value) in NUMBERS})
         if not digits or self._is_stored:
             return
+        from kvql_server.request.key_rule import padded, padded_column
+
         shown = sql.text(self._node)
         source = sql_table(self._source)
         hint = f"keys are TEXT; use CAST({shown} AS TEXT) = {source}.key"

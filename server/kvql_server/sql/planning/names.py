@@ -24,7 +24,6 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Field
 from kvql_server.catalog.view_names import Sight
-from kvql_server.request.key_rule import padded_column
 from kvql_server.sql.expressions.code_fragments import HAS_ELSE, HAS_OPERAND, NEGATED, OF_ROW
 from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.library.operand_types import (
@@ -174,8 +173,11 @@ class Pairs(Member):
         self.scope = Scope("", fields, history=table.is_history, nullable=nullable, members=table.of_members)
         self.scope.has_large_hashes = table.has_large_hashes
         context.builder.scope.sources += (name,)
-        if (column := padded_column(table.record)) is not None:
-            context.builder.padded_keys[self.keys.code] = column
+        if table.record.keyed:
+            from kvql_server.request.key_rule import padded_column
+
+            if (column := padded_column(table.record)) is not None:
+                context.builder.padded_keys[self.keys.code] = column
         context.builder.scope.has_collections |= table.record.has_collections and not table.of_members
         if table.of_members:
             self.columns = names.OF_MEMBERS

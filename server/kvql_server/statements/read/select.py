@@ -18,7 +18,6 @@ from kvql_server.request.pages import Pages
 from kvql_server.sql import expressions
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import steps_of, total_steps
-from kvql_server.sql.expressions import misspelt_fields
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Context, Operator
@@ -166,7 +165,7 @@ async def _finish(notices: list[Notice], ready: Ready, call: Call, at_end: AtEnd
     """Refuse the mistakes, and add the notices, that are known only after the last row."""
     context, tables = ready.context, ready.tables
     transaction = context.transaction
-    if any(misspelt_fields.find(context.builder)):
+    if any(field.asked and not field.found for field in context.builder.paths.values()):
         from kvql_server.statements.read.misspellings import check_query
 
         await check_query(context, ready.pairs)

@@ -57,13 +57,10 @@ def test_a_copy_can_say_whether_to_keep_the_expiry_time(filled, con, expiry):
         ("SELECT max(length(value::text)) FROM mixed", "not its members"),
     ],
 )
-def test_only_kvqls_own_port_gives_the_notice(filled, con, statement, expected):
+def test_only_kvqls_own_port_refuses_to_measure_a_summary(filled, con, statement, expected):
     warnings.simplefilter("ignore", kvql.ResultWarning)
-    filled.execute("BEGIN")
-    try:
-        assert any(expected in notice.message for notice in filled.execute(statement).notices)
-    finally:
-        filled.execute("ROLLBACK")
+    with pytest.raises(kvql.ProgrammingError, match=expected):
+        filled.execute(statement).fetchall()
 
     messages = []
 

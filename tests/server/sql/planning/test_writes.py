@@ -184,6 +184,6 @@ def test_a_notice_names_its_field_once(statement, notice):
 def test_a_deep_typo_is_found_below_a_field_that_resembles_metadata():
     with kvql.connect(":memory:", autocommit=True) as con:
         con.execute('PUT a {"site": {"geo": {"height": 5}}}')
-        assert [one.hint for one in con.execute("SELECT site.geo.hieght").notices] == ["did you mean site.geo.height?"]
-        with pytest.raises(kvql.Error, match=r"did you mean site\.geo\.height"):
-            con.execute("DELETE FROM main WHERE site.geo.hieght IS NULL")
+        for statement in ("SELECT site.geo.hieght", "DELETE FROM main WHERE site.geo.hieght IS NULL"):
+            with pytest.raises(kvql.Error, match=r"did you mean site\.geo\.height"):
+                con.execute(statement)

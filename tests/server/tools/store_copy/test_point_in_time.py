@@ -122,11 +122,14 @@ def test_an_old_backup_is_read_with_its_history_and_does_not_change(tmp_path: Pa
     for command in (("verify", backup), ("status", backup), ("backup", backup, tmp_path / "copy", "--as-of", first)):
         assert run(*command).exit_code == 0
     assert touched(backup) == before
-    with (
-        kvql.connect(str(backup), autocommit=True) as restored,
-        pytest.raises(kvql.Error, match="is no longer in the history"),
-    ):
-        restored.execute(asked)
+    with kvql.connect(str(backup), autocommit=True) as restored:
+        assert rows(restored, asked) == [(1,)]
+        assert touched(backup) == before
+        restored.execute("PUT other 1")  # the first write turns the backup into an ordinary store
+    with kvql.connect(str(backup), autocommit=True) as restored:
+        with pytest.raises(kvql.Error, match="is no longer in the history"):
+            restored.execute(asked)
+        assert restored.get("other") == 1
 
 
 @pytest.mark.long
