@@ -8,6 +8,7 @@ from datetime import timedelta
 from decimal import Decimal
 from typing import Final
 
+from kvql import errors
 from kvql.ast import Literal, Name, Operand, Param
 from kvql.language.names import CLAUSE_WORDS as CLAUSE_WORDS
 from kvql.language.names import QUOTED_NAME, RESERVED_COLUMNS, RESERVED_NAMES, in_quotes, is_data_file
@@ -51,7 +52,8 @@ def word(node: Operand) -> str:
     if isinstance(node, Param):
         return param(node)
     text = node.value
-    assert isinstance(text, str), "keys and patterns are text"
+    if not isinstance(text, str):
+        raise errors.error(errors.INVALID, "a key or a pattern must be a string")
     return text if isinstance(text, Verbatim) or bare(text) else quote(text)
 
 

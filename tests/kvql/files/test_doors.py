@@ -95,17 +95,22 @@ def test_each_door_gives_the_right_rows_or_is_loud(load, spelling, vector_rows):
 
 
 def check_stored(run, table, where, right):
-    found = run(f'SELECT "ID" FROM {table} WHERE {where} ORDER BY 1')
-    rows = found.fetchall()
-    is_loud = any("as a time" in one.message for one in found.notices)
-    assert is_loud == (rows != right), (table, where)
+    """A query gives the right rows or is refused, and a DELETE never removes a row that it should keep."""
     try:
-        run(f"DRY RUN DELETE FROM {table} WHERE {where}")
+        rows = run(f'SELECT "ID" FROM {table} WHERE {where} ORDER BY 1').fetchall()
+    except kvql.ProgrammingError as e:
+        assert "is compared as a string" in e.message
+    else:
+        assert rows == right, (table, where)
+    run("BEGIN")
+    try:
+        deleted = run(f'DELETE FROM {table} WHERE {where} RETURNING "ID"').fetchall()
     except kvql.Error as e:
         assert "date_format" in e.hint
-        assert not set(rows) <= set(right)
     else:
-        assert set(rows) <= set(right), (table, where)
+        assert set(deleted) <= set(right), (table, where)
+    finally:
+        run("ROLLBACK")
 
 
 @pytest.mark.parametrize("column", ["text", "any"])

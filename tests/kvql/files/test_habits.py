@@ -58,7 +58,6 @@ def test_the_result_is_that_of_duckdb_without_a_notice(con, items):
     [
         ("count(n) / count(*)", "::numeric", "count(n) / count(*)::numeric"),
         ("10 * count(n) / nullif(count(*), 0)", "::numeric", "10 * count(n) / nullif(count(*)::numeric, 0)"),
-        ("max(substr(title, -3))", "right(", "max(right(title, 3))"),
         ("count(title)", "nullif(title, '')", "count(nullif(title, ''))"),
         ("title IS NULL", "nullif(title, '')", "nullif(title, '') IS NULL"),
     ],

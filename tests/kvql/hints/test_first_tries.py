@@ -161,8 +161,11 @@ def test_a_cut_try_gets_a_valid_statement_or_none() -> None:
 @pytest.mark.parametrize("field", ["status", "value->>'status'"])
 def test_json_in_a_text_gets_a_cast(connection: kvql.Connection, field: str) -> None:
     connection.execute("PUT task ?", ['{"status":"FAILURE"}'])
-    (notice,) = connection.execute(f"SELECT key WHERE {field} = 'FAILURE'").notices
-    cast = (notice.hint or "").partition("use ")[2]
+    try:
+        hint = connection.execute(f"SELECT key WHERE {field} = 'FAILURE'").notices[0].hint
+    except kvql.ProgrammingError as error:
+        hint = error.hint
+    cast = (hint or "").partition("use ")[2].partition(";")[0]
     assert connection.execute(f"SELECT key WHERE {cast} = 'FAILURE'").fetchall() == [("task",)]
 
 

@@ -334,8 +334,6 @@ def test_a_write_whose_event_never_arrives(
     proxy.close()
 
 
-
-
 def test_expiry_follows_the_clock_of_the_server(own: Server, admin: Any) -> None:
     with opened(own, "shop") as store:
         store.set("later", 1, ttl=1800)

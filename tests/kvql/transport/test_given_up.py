@@ -17,6 +17,7 @@ import kvql.aio
 from kvql import errors
 from kvql.compiler import compile_statement
 from kvql.parser import parse
+from kvql.transport.stream import StreamExchange
 from kvql.transport.target import parse_target
 from kvql.transport.wire import Access, WireTransport
 from kvql.v1 import kvql_pb2 as pb
@@ -40,6 +41,13 @@ def request(text: str, *parameters: Any) -> pb.Request:
 
 async def done(transport: WireTransport, text: str, *parameters: Any) -> Any:
     return await asyncio.wait_for(transport.submit(request(text, *parameters)).result(), WAIT_S)
+
+
+def on_own_stream(transport: WireTransport, text: str) -> Any:
+    """Start a query as a large one continues, after it has been handed over from the session."""
+    exchange = StreamExchange(transport, request(text))
+    transport.keep(exchange)
+    return exchange
 
 
 async def give_up(transport: WireTransport) -> None:
@@ -67,7 +75,7 @@ async def test_a_read_that_has_returned_rows_fails(faulty: FaultyServer) -> None
 async def test_a_read_without_rows_so_far_is_repeated(faulty: FaultyServer) -> None:
     transport = await opened(faulty)
     await done(transport, "PUT a 1")
-    exchange: Any = transport.submit(request("SELECT * FROM main"), own_stream=True)
+    exchange = on_own_stream(transport, "SELECT * FROM main")
     reading = asyncio.create_task(exchange.result())
     while exchange._call is None:
         await asyncio.sleep(0)
@@ -79,7 +87,7 @@ async def test_a_read_without_rows_so_far_is_repeated(faulty: FaultyServer) -> N
 async def test_a_repeated_read_can_be_cancelled(faulty: FaultyServer) -> None:
     transport = await opened(faulty)
     faulty.service.hold = threading.Event()
-    exchange: Any = transport.submit(request("SELECT * FROM main"), own_stream=True)
+    exchange = on_own_stream(transport, "SELECT * FROM main")
     reading = asyncio.create_task(exchange.result())
     while exchange._call is None:
         await asyncio.sleep(0)

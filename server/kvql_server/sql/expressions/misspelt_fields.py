@@ -101,7 +101,8 @@ def has_evidence(field: FieldPath) -> bool:
 def _evidence(field: FieldPath) -> Iterator[tuple[Evidence, str, Steps]]:
     steps = field.steps
     last_name = next((step for step in reversed(steps) if isinstance(step, str)), "")
-    if field.in_items and field.in_items[0] != EACH:
+    # ``coalesce(items.qty, items[*].qty)`` allows for both an object and an array.
+    if field.in_items and field.in_items[0] != EACH and EACH not in field.alternatives:
         yield Evidence.ARRAY, last_name, field.in_items
     for depth, step in enumerate(steps):
         if not isinstance(step, str):

@@ -271,7 +271,7 @@ class _Purge:
 
     async def _about_collections(self, plan: Plan) -> list[Notice]:
         """Say that a condition on values has seen only the summaries of collections."""
-        notices = []
+        notices: list[Notice] = []
         if any(MET_SUMMARY in one.builder.skipped.doubts for one in (self._present, self._former)):
             notices.append(MET_SUMMARY)
         if keys := [short(life.key) for life in plan.grown if life not in plan.lives]:
