@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from kvql import __version__, errors
+from kvql import errors
 from kvql.protocol.version import PROTOCOL
 from kvql.transport import core
 from kvql.transport.probe import busy
@@ -26,7 +26,7 @@ async def check_protocol(stub: Any, place: Target, timeout_s: float) -> None:
     if reply.protocol < PROTOCOL:
         error = errors.error(
             errors.NOT_SUPPORTED,
-            f"the server at {place.address} is too old for this client (KVQL {__version__})",
+            f"the server at {place.address} is too old for this client",
             hint="upgrade the server first, and then its clients; in a cluster, upgrade all the servers",
         )
         error.unsent = True

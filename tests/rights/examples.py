@@ -49,7 +49,7 @@ EXAMPLES: Final = {
     "CreateNamespace": "CREATE NAMESPACE shop",
     "DropNamespace": "DROP NAMESPACE shop",
     "Insert": "INSERT INTO shop VALUES ('b9', 1)",
-    "Update": "UPDATE shop SET value = 2",
+    "Update": "UPDATE shop SET value = 2::int",
     "Delete": "DELETE FROM shop",
     "PurgeRows": "PURGE FROM shop WHERE value = 1",
     "Truncate": "TRUNCATE NAMESPACE shop",

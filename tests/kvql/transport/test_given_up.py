@@ -61,7 +61,7 @@ async def test_a_read_that_has_returned_rows_fails(faulty: FaultyServer) -> None
     for start in range(0, ROWS, 5000):
         pairs = ", ".join(f"k{n} '{'x' * 100}'" for n in range(start, start + 5000))
         await done(transport, f"PUT {pairs}")
-    exchange = transport.submit(request("SELECT * FROM main"), own_stream=True)
+    exchange = on_own_stream(transport, "SELECT * FROM main")
     await exchange.result()
     await give_up(transport)
     with pytest.raises(kvql.Error) as caught:
@@ -162,7 +162,7 @@ async def test_a_cancelled_task_stays_cancelled(faulty: FaultyServer) -> None:
 
 @pytest.mark.long
 async def test_messages_that_are_being_written(faulty: FaultyServer) -> None:
-    """The outcome of messages that may have been sent is unknown. All others are sent on the next connection."""
+    """Messages that may have been sent are repeated under their keys, and the others are sent for the first time."""
     transport = await opened(faulty)
     await done(transport, "PUT a 1")
     faulty.service.hold = hold = threading.Event()
@@ -179,12 +179,8 @@ async def test_messages_that_are_being_written(faulty: FaultyServer) -> None:
     outcomes = await asyncio.wait_for(
         asyncio.gather(*(each.result() for each in writes), return_exceptions=True), WAIT_S
     )
-    unknown = [str(e.sqlstate) for e in outcomes if isinstance(e, kvql.Error)]
-    fine = [e for e in outcomes if not isinstance(e, BaseException)]
-    assert set(unknown) == {errors.OUTCOME_UNKNOWN} and fine and len(unknown) + len(fine) == MANY, outcomes
-    with pytest.raises(kvql.Error) as caught:
-        await asked.result()
-    assert caught.value.sqlstate == errors.CONNECTION_LOST
+    assert [getattr(outcome, "row_count", outcome) for outcome in outcomes] == [1] * MANY
+    assert (await asked.result()).rows[0][0] >= 1, "a read is repeated, too"
     assert (await done(transport, "HAS a")).rows == [("a", True)]
     await transport.close()
 

@@ -22,6 +22,7 @@ import kvql.aio
 from kvql import ast, errors
 from kvql.client import Client, connect
 from kvql.transport import repeats
+from kvql.transport.stream import StreamExchange
 from kvql.transport.target import parse_target
 from kvql.transport.wire import Access, WireTransport
 from kvql.v1 import kvql_pb2 as pb
@@ -360,7 +361,9 @@ def test_an_unreadable_answer_fails_only_its_request(faulty: FaultyServer) -> No
 
 
 @pytest.mark.long
-def test_a_reader_that_stops_stops_the_server(faulty: FaultyServer, client: Client) -> None:
+def test_a_reader_that_stops_stops_the_server(faulty: FaultyServer, client: Client, monkeypatch) -> None:
+    # This server hands no query over, so start on the stream that a large result would move to.
+    monkeypatch.setattr("kvql.transport.wire.HandOverExchange", StreamExchange)
     client.run_rows(ast.Put((ast.Pair(P(0), P(1)),)), ((f"k{i}", "x" * 1000) for i in range(30_000)))
     rows = iter(client.run(ast.ShowData()).rows)
     next(rows)

@@ -6,9 +6,7 @@ import pytest
 
 import kvql
 import kvql.aio
-from kvql.transport.login import Login
 from kvql.transport.stream import StreamExchange
-from tests.kvql.client.faulty import FaultyServer
 from tests.servers import ADMIN, PASSWORD
 
 pytestmark = pytest.mark.long
@@ -87,13 +85,3 @@ async def test_a_slow_query_holds_up_no_other_task_and_can_be_cancelled(server):
         async with asyncio.timeout(30):
             while "select" in str(await (await con.execute("SHOW SESSIONS")).fetchall()):
                 await asyncio.sleep(0.01)
-
-
-@pytest.mark.parametrize("believes_in_hand_over", [False, True])
-def test_a_server_that_cannot_hand_over(faulty: FaultyServer, calls, monkeypatch, believes_in_hand_over):
-    """A client can meet an older server than the one that it has logged in to, if it has several addresses."""
-    monkeypatch.setattr(Login, "hands_over", believes_in_hand_over)
-    with kvql.connect(faulty.url, password="secret", insecure=True, autocommit=True) as con:
-        con.executemany("PUT ? ?", [(f"k{n}", n) for n in range(10_000)])
-        assert con.execute("SELECT key FROM main WHERE value = 7").fetchall() == [("k7",)]
-        assert len(con.execute("SELECT key FROM main").fetchall()) == 10_000

@@ -48,6 +48,7 @@ class _Meta(msgspec.Struct, frozen=True, gc=False):
     user: str
     comment: str
     statements: str = ""
+    origin: str = ""
 
 
 class OracleSnapshot(base.Snapshot):

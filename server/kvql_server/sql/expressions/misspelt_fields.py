@@ -89,7 +89,9 @@ def find(builder: Builder) -> Iterator[Misspelling]:
     for (source, _), field in builder.paths.items():
         if field.asked and not field.found and not builder.tolerates_mistakes:
             for evidence, name, meant in _evidence(field):
-                if name in builder.field_names:
+                # ``coalesce(items.qty, items[*].qty)`` allows for both an object and an array.
+                has_both = evidence is Evidence.ARRAY and (source, meant) in builder.paths
+                if name in builder.field_names and not has_both:
                     yield Misspelling(source, field, evidence, name, meant)
 
 
@@ -101,8 +103,7 @@ def has_evidence(field: FieldPath) -> bool:
 def _evidence(field: FieldPath) -> Iterator[tuple[Evidence, str, Steps]]:
     steps = field.steps
     last_name = next((step for step in reversed(steps) if isinstance(step, str)), "")
-    # ``coalesce(items.qty, items[*].qty)`` allows for both an object and an array.
-    if field.in_items and field.in_items[0] != EACH and EACH not in field.alternatives:
+    if field.in_items and field.in_items[0] != EACH:
         yield Evidence.ARRAY, last_name, field.in_items
     for depth, step in enumerate(steps):
         if not isinstance(step, str):

@@ -141,6 +141,8 @@ class Comparison:
         elif type(got) is str and "BATCHES" in text:
             assert got == expected, text  # the commits before the error depend on the order of the pairs
             self.copied = None
+        elif errors.UNKNOWN_COLUMN in (got, expected) and getattr(statement, "limit", None):
+            self.copied = after  # only the first rows can show that a name is misspelt, and Redis has another order
         elif after is not None:
             self.compared += 1
             assert got == expected, text
