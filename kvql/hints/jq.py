@@ -26,6 +26,8 @@ from kvql.hints.writing import (
     update,
 )
 
+_ASCENDING: Final = " NULLS FIRST"
+"""In jq, null sorts before all other values."""
 _OF_KEY: Final = re.compile(rf"(?is)GET +({QUOTED}|[^\s|,]+)(?: *\| *| +(?=\.))(.+)")
 _PROGRAM: Final = re.compile(r"(?s)jq +(?:-[rcSM]+ +)*(?:'([^']*)'|([^\s']+))(?: +(\S+))?")
 _START: Final = re.compile(
@@ -240,17 +242,19 @@ class _Stream:
             total = f"count(*) FILTER (WHERE {test}) {'> 0' if name == 'any(' else '= count(*)'}"
             self._total(_Condition(total))
         elif name == "group_by(":
-            query.groups = query.order = self._nested(self.value, ")").scalar()
+            query.groups = self._nested(self.value, ")").scalar()
+            query.order = query.groups + _ASCENDING
             self.value = f"(array_agg({self.value}))"
         elif name.endswith("_by("):
-            query.order = self._nested(self.value, ")").scalar() + (" DESC NULLS LAST" if name == "max_by(" else "")
+            direction = " DESC NULLS LAST" if name == "max_by(" else _ASCENDING
+            query.order = self._nested(self.value, ")").scalar() + direction
             if name != "sort_by(":
                 self._pick(0)
         elif name in ("sort", "unique"):
-            query.order = self.value
+            query.order = self.value + _ASCENDING
             query.groups = self.value if name == "unique" else ""
         elif name == "reverse":
-            query.order += " DESC NULLS LAST"
+            query.order = query.order.removesuffix(_ASCENDING) + " DESC NULLS LAST"
         elif ":" in name:
             query.limit = int(name[:-1].partition(":")[2])
         else:
