@@ -6,7 +6,7 @@ ask for them with ``PRAGMA rules = kvql_0_10``.
 
 Only ``dialect_of`` tests the flags of a request or a stored definition. All other code asks the dialect for one
 difference. To change the result of an expression or a statement, add an attribute with the new value to ``Dialect``,
-give it the old value in ``_Frozen``, and teach ``kvql_server.catalog.frozen_rules`` which definitions it affects.
+give it the old value in ``_Frozen``, and teach ``kvql.protocol.frozen_rules`` which definitions it affects.
 Never change what the frozen rules compute.
 """
 

@@ -12,10 +12,21 @@ from pathlib import Path
 
 import pytest
 
+from kvql.files import writes
 from tests.spilling import spill_early
 
 SERVER_PREFIX = ("env", f"PYTHONPATH={Path(__file__).parents[2]}", sys.executable, "-m", "tests.soak.bulk_paths")
 _LAYERS = "kvql_server.engines.hashtable.lsm"
+_statement_of = writes.Writer.statement_of
+
+
+def _without_columns(self, batch):
+    """Send the rows of a file as a list of values, which the server doesn't encode in bulk."""
+    if isinstance(batch, writes.Pairs):
+        batch = batch._replace(values=list(batch.values))
+    return _statement_of(self, batch)
+
+
 _SETTINGS = {
     "bulk": {
         "kvql.files.loading.FILE_BYTES_MIN": 0,
@@ -25,6 +36,7 @@ _SETTINGS = {
         f"{_LAYERS}.writer.COLUMN_PAIRS": 8,
     },
     "ordinary": {
+        "kvql.files.writes.Writer.statement_of": _without_columns,
         "kvql_server.frontends.postgres.copy_columns.Speller.of": lambda *_: None,
         "kvql_server.statements.write.updates.assignments._MANY": 10**9,
         "kvql_server.statements.write.inserts.insert_rows._MANY": 10**9,

@@ -54,7 +54,7 @@ def sights(view: View) -> dict[str, Sight]:
 
 def request_of(view: View) -> pb.Request:
     """Return the query with the present names of its tables. A renamed one has its earlier name as an alias."""
-    from kvql_server.catalog import frozen_rules
+    from kvql.protocol import frozen_rules
 
     serialized = a2b_base64(view.query)
     request = pb.Request.FromString(serialized)

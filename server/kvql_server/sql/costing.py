@@ -15,8 +15,6 @@ from kvql.v1 import kvql_pb2 as pb
 LONG: Final = 64
 """The maximum length, in characters, of a text that counts as short. Only longer texts add to the estimated time of an
 expression."""
-_DISTINCT: Final = 4
-"""The flag of a call with DISTINCT, as in ``kvql.proto``."""
 _LOOKED_AT: Final = 1_000
 """The number of steps of an expression whose operators are looked at. Longer expressions are costly in any case."""
 _COSTS: Final[dict[int, int]] = {
@@ -48,12 +46,6 @@ def starts(expressions: Iterable[pb.Expression], base: int) -> list[int]:
 def uses(expression: pb.Expression, ops: Container[int]) -> bool:
     """Return whether an expression has a step of one of these kinds."""
     return any(step.op in ops for step in expression.steps)
-
-
-def distinct_calls(expression: pb.Expression) -> list[str]:
-    """Return the names of the aggregates that an expression calls with DISTINCT."""
-    calls = [step for step in expression.steps if step.op == pb.OP_CALL and step.flags & _DISTINCT]
-    return [expression.names[step.argument] for step in calls]
 
 
 def uses_only(expression: pb.Expression, ops: Container[int]) -> bool:

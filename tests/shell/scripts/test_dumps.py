@@ -68,10 +68,10 @@ def test_sqlite(load: Kvql, tmp_path: Path) -> None:
 
 
 def test_a_script_asks_for_rules(load: Kvql, tmp_path: Path) -> None:
-    first = "SELECT * FROM (VALUES (NULL), (1)) AS v (n) ORDER BY n LIMIT 1;\n"
+    first = "SELECT * FROM (VALUES (NULL), (1)) AS v (n) ORDER BY n DESC LIMIT 1;\n"
     (tmp_path / "inner.sql").write_text(f"PRAGMA rules = postgres; {first}")
     done = load(f"{first}PRAGMA rules = postgres;{first}PRAGMA rules = kvql;{first}SOURCE 'inner.sql';{first}")
-    assert done.stdout.split() == ["\\N", "1", "\\N", "1", "\\N"], done.stderr
+    assert done.stdout.split() == ["1", "\\N", "1", "\\N", "1"], done.stderr
 
 
 def test_what_is_lacking_is_named(load: Kvql, tmp_path: Path) -> None:

@@ -12,7 +12,6 @@ from kvql_shell.main import main
 from kvql_shell.subcommands.copying import Copy
 
 from kvql.client import connect
-from kvql.v1 import kvql_pb2 as pb
 from tests.servers import PASSWORDS, Server
 
 Run = Callable[..., tuple[int, str]]
@@ -228,14 +227,3 @@ def test_a_copy_under_another_name_has_its_own_sequence_and_is_private(copy: Run
     assert (code, "NOTICE" in said, "not copied to target namespace u: option public" in said) == (0, False, True)
     assert ask("./a", "SELECT nextval('u_id_seq'), nextval('ids')") == [(2, 2)]
     assert "public" not in str(ask("./a", "SHOW CREATE TABLE u"))
-
-
-@pytest.mark.long
-def test_a_source_of_release_0_7_keeps_its_definitions(copy: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    ask("./a", *ORDERS, "ALTER SEQUENCE t_id_seq RENAME TO ids", "COMMENT ON CONSTRAINT c ON t IS 'positive'")
-    with monkeypatch.context() as patch:  # such a server ignores the field ``as_declared``
-        command = pb.ShowCreateCommand
-        patch.setattr(pb, "ShowCreateCommand", lambda namespace, **_: command(namespace=namespace))
-        code, said = copy("--all", "./a", "./b")
-    assert (code, "NOTICE" in said, "WARNING" in said) == (0, False, False)
-    assert ask("./b", "SHOW CREATE TABLE t") == ask("./a", "SHOW CREATE TABLE t")

@@ -9,7 +9,7 @@ from __future__ import annotations
 from binascii import a2b_base64
 
 from kvql.language.dialects import FROZEN, KVQL, Dialect, dialect_of
-from kvql_server.catalog import frozen_rules
+from kvql.protocol import frozen_rules
 from kvql_server.catalog.records import Constraint, Field, Index, Namespace, View, formula_in
 from kvql_server.catalog.view_names import request_of
 from kvql_server.sql.expressions.partial_indexes import divides_fields

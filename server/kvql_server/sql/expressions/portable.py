@@ -12,10 +12,10 @@ from decimal import Decimal
 from typing import Any, Final
 
 from kvql.errors import Error
+from kvql.protocol import frozen_rules
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import SqlType, named
-from kvql_server.catalog import frozen_rules
 from kvql_server.sql.expressions import binder
 from kvql_server.sql.expressions.indexable_columns import family_of
 from kvql_server.sql.expressions.library import arrays

@@ -215,7 +215,7 @@ def test_a_subquery_waits_for_a_join_that_removes_rows(shop: kvql.Connection) ->
 @pytest.mark.long
 @pytest.mark.parametrize("join", ["JOIN", "LEFT JOIN", "FULL JOIN"])
 def test_few_rows_find_their_partners_in_large_columns(join: str) -> None:
-    few = [7, 7.0, None, "7", 9, -1]
+    few = [7, 7.0, None, "07", 9, -1]
     with kvql.connect(":memory:", autocommit=True) as con:
         con.executemany("PUT ? ?", [(f"k{n:05}", {"n": n % 6000 or None}) for n in range(12_000)])
         con.executescript("CREATE NAMESPACE few; USE few")

@@ -99,9 +99,9 @@ def query(chance: random.Random) -> str:
             f"SELECT count(*), count({last}.key), sum({last}.total) {text}",
             f"SELECT {last}.city, count(*), max(o.total) {text} GROUP BY {last}.city",
             f"SELECT DISTINCT {last}.city {text}",
-            f"SELECT o.key, {last}.key {text} ORDER BY o.key {chance.choice(('', 'DESC'))} LIMIT 5",
-            f"SELECT o.key, {last}.city {text} ORDER BY {last}.city DESC, o.key LIMIT 7 OFFSET 1",
-            f"SELECT o.city, count(*) {text} GROUP BY o.city HAVING count(*) > 1 ORDER BY 2, 1",
+            f"SELECT o.key, {last}.key {text} ORDER BY o.key {chance.choice(('NULLS FIRST', 'DESC'))} LIMIT 5",
+            f"SELECT o.key, {last}.city {text} ORDER BY {last}.city DESC, o.key NULLS FIRST LIMIT 7 OFFSET 1",
+            f"SELECT o.city, count(*) {text} GROUP BY o.city HAVING count(*) > 1 ORDER BY 2, 1 NULLS FIRST",
         )
     )
 

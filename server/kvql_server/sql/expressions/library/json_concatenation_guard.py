@@ -42,7 +42,7 @@ def extend(a: Any, b: Any, join: Callable[[Any, Any], Any]) -> Any:
             errors.BAD_CAST,
             "|| cannot add an array or object to a stored string",
             hint="to skip the strings, add a condition with jsonb_typeof(…) <> 'string'; "
-            "to join the operands as text, cast them with ::text",
+            "if they contain JSON, cast them, as in value::jsonb; to join the operands as text, cast them with ::text",
         )
     return result
 

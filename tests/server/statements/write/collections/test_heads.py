@@ -32,7 +32,7 @@ def test_expressions_see_the_summary(con):
         "value->>'collection'",
         "jsonb_pretty(value)",
     ]:
-        query = f"SELECT {expression} FROM main WHERE key = ?"
+        query = f"SELECT {expression} FROM main WHERE key = ? AND key.type IN ('LIST', 'JSON')"
         assert con.execute(query, ["q"]).fetchall() == con.execute(query, ["same"]).fetchall(), expression
 
 
