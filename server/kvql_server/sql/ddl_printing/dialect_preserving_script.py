@@ -108,7 +108,7 @@ class ExactScript:
         The columns from the first one that this dialect can't declare are added one by one, so they keep their order.
         """
         fields = self._record.fields
-        first = next((dialect_of(one) for one in fields if one.generated), POSTGRES)
+        first = next((needed_dialect(one, self._record) for one in fields if one.generated), POSTGRES)
         quoting = self._creation(self._record, KVQL, quotes_names=True)
         created: list[str] = []
         added: list[_Line] = []
@@ -118,10 +118,10 @@ class ExactScript:
             is_twin = KVQL.name_key(field.name) in seen
             seen.add(KVQL.name_key(field.name))
             if field.generated:
-                dialect = dialect_of(field)
+                dialect = needed_dialect(field, self._record)
             else:
                 dialect = POSTGRES if is_twin else first
-            if field.default and dialect_of(field) is not dialect:
+            if field.default and needed_dialect(field, self._record) is not dialect:
                 defaults.append(self._default(field))
                 field = replace(field, default="")
             has_expression = bool(field.default or field.generated)
