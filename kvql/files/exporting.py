@@ -347,9 +347,11 @@ class _Export:
         if description.fields and not description.view:
             self._write_table(path)
             return
-        if own is None and description.has_collections:  # a query of the fields would not notice a summary
+        if own is None and description.has_collections:  # look for a summary first, to give a specific error
             with self._result(self._select(ast.Column((VALUE,))), None, tells_expiry=False) as result:
                 deque(result.rows, maxlen=0)
+            if any(one.sqlstate == errors.SUMMARY for one in self.notices):
+                raise _without_members(self._form)
         columns: list[ast.Expression] = [ast.Star()] if description.view else [ast.Column((KEY,)), ast.Star(VALUE)]
         with self._result(own or self._select(*columns), self._source if own else None, tells_expiry=False) as result:
             self._write_result(path, result.columns or (), chain.from_iterable(self._pages(result.rows)))
