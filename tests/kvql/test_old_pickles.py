@@ -25,9 +25,9 @@ from kvql.mapping import values
     ],
 )
 def test_a_name_from_an_earlier_release_is_found(module, name, expected):
-    assert pickle.loads(f"c{module}\n{name}\n.".encode()) is expected  # noqa: S301 - it is written here
+    assert pickle.loads(f"c{module}\n{name}\n.".encode()) is expected  # noqa: S301 - this test made the data
 
 
 def test_a_syntax_tree_from_release_0_2():
     saved = b"ckvql.node\n_rebuild\n(ckvql.ast.expressions\nLiteral\n(I7\nt(dVspan\nNstR."
-    assert pickle.loads(saved) == kvql.parse_expression("7")  # noqa: S301 - a constant
+    assert pickle.loads(saved) == kvql.parse_expression("7")  # noqa: S301 - the data is a literal above

@@ -65,7 +65,7 @@ def test_a_position_can_be_saved_as_a_string(target: dict[str, Any]) -> None:
 def pickled_by_the_first_release(store: str, since: int, revision: int, key: str) -> Any:
     """Load a pickle of the named tuple that a position was in 0.1.0."""
     saved = f"ckvql.transport.fetching\nPosition\n(V{store}\nI{since}\nI{revision}\nV{key}\nI00\nt".encode() + b"\x81."
-    return pickle.loads(saved)  # noqa: S301 - it is written here
+    return pickle.loads(saved)  # noqa: S301 - this test made the data
 
 
 def test_a_position_that_the_first_release_has_pickled(target: dict[str, Any]) -> None:

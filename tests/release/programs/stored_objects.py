@@ -76,7 +76,7 @@ def save(name, value):
 
 
 def load(name):
-    return pickle.loads(Path(f"{name}.pickle").read_bytes())  # noqa: S301 - written by save
+    return pickle.loads(Path(f"{name}.pickle").read_bytes())  # noqa: S301 - save() wrote this file
 
 
 def connect():
