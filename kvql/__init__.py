@@ -81,8 +81,6 @@ if TYPE_CHECKING:
     from kvql.errors import CacheWarning as CacheWarning
     from kvql.errors import ReplicaWarning as ReplicaWarning
     from kvql.errors import ResultWarning as ResultWarning
-    from kvql.errors import RollbackWarning as RollbackWarning
-    from kvql.errors import SlipWarning as SlipWarning
     from kvql.errors import TransactionWarning as TransactionWarning
     from kvql.mapping.queues.batches import JobBatch as JobBatch
     from kvql.mapping.queues.jobs import Job as Job
@@ -117,8 +115,8 @@ _HOME: Final = {
         "kvql.dbapi": "connect Connection Cursor Binary Date Time Timestamp DateFromTicks TimeFromTicks "
         "TimestampFromTicks STRING BINARY NUMBER DATETIME ROWID Watch Event Position",
         "kvql.errors": "Warning Error InterfaceError DatabaseError DataError OperationalError IntegrityError "
-        "InternalError ProgrammingError NotSupportedError KeyNotFound SlipWarning "
-        "CacheWarning ResultWarning ReplicaWarning RollbackWarning TransactionWarning",
+        "InternalError ProgrammingError NotSupportedError KeyNotFound "
+        "CacheWarning ResultWarning ReplicaWarning TransactionWarning",
         "kvql.mapping.queues.batches": "JobBatch",
         "kvql.mapping.queues.jobs": "Queue Job",
         "kvql.mapping.store": "open Store",

@@ -26,6 +26,7 @@ from kvql._async.connection import SESSION
 from kvql._async.watch import AsyncWatch
 from kvql.client.events import Event
 from kvql.client.lane import deadline_ms, ends_transaction
+from kvql.client.open_blocks import BLOCKS
 from kvql.client.opening import (
     access_of,
     check_folder_options,
@@ -95,6 +96,8 @@ class Connection(AsyncConnection):
         """Return a second connection object that uses another namespace. Both objects share one network connection."""
         other = Connection(self._shared, namespace, autocommit=self._autocommit)
         other.row_factory = self.row_factory
+        other._places = self._places
+        other._guarded = self._guarded
         other._client.claims = self._client.claims
         return other
 
@@ -121,6 +124,8 @@ class Connection(AsyncConnection):
     ) -> _Raw:
         if not self._autocommit:
             return await super()._run(statement, parameters, timeout, key)
+        if BLOCKS.get():
+            self._check_covered(statement)
         if self._client.is_ready and type(statement) is str and timeout is None and key is None:
             done = self._client.repeat(statement, parameters)
             if done is not None:
@@ -151,7 +156,7 @@ class Connection(AsyncConnection):
             return
         client = AsyncClient(self._shared, self.namespace, self._client.claims)
         try:
-            yield AsyncConnection(client, autocommit=True)
+            yield self._on_lane(client)
             if client.transaction_state != "none":
                 message = "the script ended inside a transaction, so everything since BEGIN was rolled back"
                 raise errors.error(errors.ACTIVE_TRANSACTION, message, hint="add COMMIT at the end of the script")
@@ -165,9 +170,14 @@ class Connection(AsyncConnection):
         """Lend a lane that no other task uses, for statements that begin no transaction."""
         client = AsyncClient(self._shared, self.namespace, self._client.claims)
         try:
-            yield AsyncConnection(client, autocommit=True)
+            yield self._on_lane(client)
         finally:
             client.give_back()
+
+    def _on_lane(self, client: AsyncClient) -> AsyncConnection:
+        connection = AsyncConnection(client, autocommit=True)
+        connection._guarded = self._guarded
+        return connection
 
     async def _run_rows(self, statement: str | ast.Statement, rows: Iterable[Given], timeout: float | None) -> Tally:
         if not self._autocommit:
@@ -178,9 +188,9 @@ class Connection(AsyncConnection):
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Transaction]:
         """Start a transaction with ``async with con.transaction() as tx``, and execute its statements on ``tx``.
 
-        The transaction commits at the end of the block, or rolls back if the block raises. To retry after a conflict,
-        loop with ``async for attempt in con.transaction(retries=5)``, and put ``async with attempt as tx`` inside the
-        loop.
+        The transaction commits at the end of the block, or rolls back if the block raises. Inside the block, a write
+        on ``con`` itself raises an error (25001), because it wouldn't be part of the transaction. To retry after a
+        conflict, put the work in a coroutine function, and await ``con.transaction(retries=5).run(function)``.
         """
         self._check_open()
         return Attempts(self._begin_in_lane, retries=retries, read_only=read_only)
@@ -193,6 +203,7 @@ class Connection(AsyncConnection):
             client.give_up()
             raise
         transaction = Transaction(client)
+        transaction._places = self._places
         if self.row_factory is not None:
             transaction.row_factory = self.row_factory
         return transaction, None
@@ -245,6 +256,8 @@ class Transaction(AsyncConnection):
         if isinstance(parsed, ast.Begin | ast.Use):
             raise _refused(parsed, source)
         self._check_open()
+        if self._guarded:
+            self._check_covered(parsed)
         ends = ends_transaction(parsed)
         self._ending |= ends
         answered = False
@@ -361,6 +374,8 @@ def connect(
         shared = Shared(transport, folder, declared_types=declared_types)
         shared.reads_committed = reads_committed
         connection = Connection(shared, transport.namespace, autocommit=autocommit)
+        connection._guarded = frozenset([object()])
+        connection._places = connection._guarded | parsed.addresses
         try:
             connection._client.claims = claims
         except Error:

@@ -129,7 +129,13 @@ def connect(
         comment=comment,
         max_value_bytes=max_value_bytes,
     )
-    connection = Connection(client, autocommit=autocommit or parse_target(target).kind == "redis")
+    parsed = parse_target(target)
+    connection = Connection(client, autocommit=autocommit or parsed.kind == "redis")
+    connection._places = parsed.addresses
     if isolation_level != "":
-        connection.isolation_level = isolation_level
+        try:
+            connection.isolation_level = isolation_level
+        except ValueError:
+            connection.close()
+            raise
     return connection

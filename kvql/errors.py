@@ -240,16 +240,8 @@ class ResultWarning(Warning, UserWarning):
     """``WARNING`` if the statement's notice has that severity, which would stop a script under ``--strict``."""
 
 
-class SlipWarning(Warning, UserWarning):
-    """A statement on documents ran as written, but contains a likely mistake. The hint suggests a correction."""
-
-
 class TransactionWarning(Warning, RuntimeWarning):
-    """A finished block's writes were discarded, a rollback came too late, or a block can't do what you asked."""
-
-
-class RollbackWarning(TransactionWarning):
-    """A store's transaction was rolled back, but other tasks in the same thread had committed writes outside it."""
+    """A rollback came too late, because the statements had already been committed."""
 
 
 class CacheWarning(Warning, RuntimeWarning):

@@ -91,6 +91,9 @@ class ConnectionPool:
             "ca": absolute(ca_of(options.get("ca"))) or options.get("ca"),  # an empty text overrides KVQL_CA
             "files": folder_of(options.get("files")),
         }
+        self._marker = frozenset([object()])
+        self._places = self._marker | self._parsed.addresses
+        """See ``open_blocks`` for these two."""
         self._autocommit = autocommit
         self._min_size = min_size
         self._max_size = max_size
@@ -159,7 +162,12 @@ class ConnectionPool:
         return connection
 
     def _open(self, timeout: float) -> Connection:
-        return connect(self._target, autocommit=self._autocommit, timeout=timeout, **self._options)
+        return self._adopt(connect(self._target, autocommit=self._autocommit, timeout=timeout, **self._options))
+
+    def _adopt(self, connection: Connection) -> Connection:
+        connection._is_managed = True
+        connection._places = self._places
+        return connection
 
     def _open_remote(self, group: Group, timeout: float, gives_up: Callable[[], bool] | None) -> Connection:
         """Open a connection. If the server was there before, it may restart now, so try again until the timeout."""
@@ -343,7 +351,7 @@ class ConnectionPool:
             client = self.__first._client.sibling()
             client.namespace = self._namespace or ""
             client.claims = self.__first._first_claims
-            loan.connection = Connection(client, autocommit=self._autocommit)
+            loan.connection = self._adopt(Connection(client, autocommit=self._autocommit))
         else:
             loan.connection = self._connect(max(ends - time.monotonic(), 1.0), loan.gives_up)
         return loan.connection
@@ -356,12 +364,6 @@ class ConnectionPool:
         connection = loan.connection
         if connection is None or connection.closed:
             return
-        try:
-            connection._end_blocks("the connection was returned to its pool without a commit")
-        finally:  # a program can turn the warning into an exception
-            self._take_back(loan, connection)
-
-    def _take_back(self, loan: _Loan, connection: Connection) -> None:
         try:
             connection._roll_back_open()
         except Error:

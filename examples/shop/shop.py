@@ -83,13 +83,15 @@ class Shop:
             raise Refused("the id must have 1 to 64 letters, digits or hyphens")
         if "@" not in customer:
             raise Refused("the customer must be a mail address")
-        for attempt in self.orders.transaction(retries=10):
-            with attempt:
-                # the settings are read inside the transaction, so an undo can report the orders that used them
-                new = Order(customer, item, quantity, self.price(item, quantity), datetime.now(UTC))
-                if self.orders.add(order_id, new):
-                    self.mail.push(order_id)
-                order = self.orders[order_id]
+
+        def add(_: kvql.Connection) -> Order:
+            # the settings are read inside the transaction, so an undo can report the orders that used them
+            new = Order(customer, item, quantity, self.price(item, quantity), datetime.now(UTC))
+            if self.orders.add(order_id, new):
+                self.mail.push(order_id)
+            return self.orders[order_id]
+
+        order = self.orders.transaction(retries=10).run(add)
         if (order.customer, order.item, order.quantity) != (customer, item, quantity):
             raise Refused(f"another order has the id {order_id!r}")
         return order
@@ -107,10 +109,12 @@ class Shop:
                 return
             text = f"{order.quantity} {order.item} for {order.cents} cents"
             send(self.settings["mail"]["sender"], order.customer, text)
-            for attempt in self.orders.transaction(retries=10):
-                with attempt as con:
-                    con.execute("UPDATE orders SET mails = mails + 1 WHERE key = ?", [job.value])
-                    job.done()
+
+            def count_mail(con: kvql.Connection) -> None:
+                con.execute("UPDATE orders SET mails = mails + 1 WHERE key = ?", [job.value])
+                job.done()
+
+            self.orders.transaction(retries=10).run(count_mail)
 
     def work(self) -> None:
         """Send mails until ``self.mail.stop()`` is called."""

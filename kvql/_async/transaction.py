@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import warnings
-from collections.abc import AsyncIterator, Awaitable, Callable
-from types import TracebackType
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from collections.abc import Awaitable, Callable
+from types import CoroutineType, GeneratorType, TracebackType
+from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, TypeVar, cast
 
 from kvql import ast, errors
+from kvql.client.open_blocks import OpenBlock
 from kvql.errors import Error
 from kvql.protocol.repeating import IS_REPEAT, TAKES_TURN
 
@@ -20,32 +20,22 @@ T = TypeVar("T")
 C = TypeVar("C", bound="AsyncConnection", covariant=True)
 _DOUBLED_MAX: Final = 8
 """The maximum pause before the next attempt doubles this many times, up to half a second."""
+_DEFERRED: Final = (CoroutineType, GeneratorType)
 _REPEATED: Final = frozenset({errors.CONFLICT, errors.DEADLOCK, errors.CONNECTION_LOST})
 """After these errors, nothing of the transaction was committed."""
-_LEFT: Final = (
-    "the transaction was not committed: return or break exited the retry loop after a conflict (40001) or a lost "
-    "connection (08006); remove the return or break, or use .run(function)"
-)
-_NOT_REPEATED: Final = (
-    "a `with` block runs only once, so this transaction will not be retried after a conflict (40001)\n"
-    "HINT: use async for attempt in transaction(retries=5), or use .run(function)"
-)
 
 
 class AsyncAttempts(Generic[C]):
     """Run a block in a transaction, which commits at the end or rolls back if the block raises.
 
-    ``async with con.transaction():`` runs the block once. To retry it after a conflict (40001) or a lost connection
-    (08006), use a loop or pass a function::
+    ``async with con.transaction():`` runs the block once. To retry after a conflict (40001) or a lost connection
+    (08006), put the work in a function::
 
-        async for attempt in con.transaction(retries=5):
-            async with attempt:
-                …
         await con.transaction(retries=5).run(work)
 
     Inside an open transaction, the block is a savepoint. If it raises, only its own changes are rolled back, and the
-    transaction can continue. After a conflict, the outermost block is retried. See ``kvql.Connection.transaction`` for
-    the full rules.
+    transaction can continue. After a conflict, only the outermost transaction is retried. See
+    ``kvql.Connection.transaction`` for the full rules.
     """
 
     def __init__(
@@ -57,100 +47,81 @@ class AsyncAttempts(Generic[C]):
         """
         self._begin = begin
         self._statement = ast.Begin(read_only)
-        self._left = retries
-        self._looped = self._is_repeat = False
-        self._failed = False
-        """Whether the last attempt failed with such an error and must be repeated."""
-        self._done = False
+        self._retries = retries
+        self._is_repeat = False
+        self._takes_turn = retries > 0 and not read_only
+        """A ``with`` block can't be repeated, so in embedded mode it avoids conflicts by taking the write lock."""
+        self._open_block: OpenBlock | None = None
         self._connection: C | None = None
         self._savepoint: ast.Name | None = None
         self._outer_undoings: list[Callable[[], None]] | None = None
 
-    async def __aiter__(self) -> AsyncIterator[AsyncAttempts[C]]:
-        import random
-
-        self._looped = True
-        attempt = 0
-        while not self._done:
-            self._failed = False
-            try:
-                yield self
-            except GeneratorExit:
-                if self._failed:
-                    warnings.warn(_LEFT, RuntimeWarning, stacklevel=2)
-                raise
-            attempt += 1
-            if not self._done:
-                await asyncio.sleep(random.uniform(0, 0.002 * 2 ** min(attempt, _DOUBLED_MAX)))
-
     async def run(self, work: Callable[[C], Awaitable[T]]) -> T:
-        """Call ``work(connection)`` in a transaction and return its result.
+        """Call ``work(connection)`` in a transaction, and return its result once the transaction has committed.
 
-        The function is called again after a conflict or a lost connection.
+        After a conflict or a lost connection, the function is called again, up to ``retries`` times.
         """
-        async for attempt in self:
-            async with attempt as connection:
-                outcome = await work(connection)
-        return outcome
+        self._takes_turn = False
+        failures = 0
+        while True:
+            self._is_repeat = failures > 0
+            try:
+                async with self as connection:
+                    outcome = await work(connection)
+                    if type(outcome) in _DEFERRED:
+                        _refuse_deferred(outcome)
+                return outcome
+            except Error as e:
+                is_outermost = self._connection is not None and self._savepoint is None
+                if failures >= self._retries or not is_outermost or e.sqlstate not in _REPEATED:
+                    raise
+            import random
+
+            failures += 1
+            await asyncio.sleep(random.uniform(0, 0.002 * 2 ** min(failures, _DOUBLED_MAX)))
 
     async def __aenter__(self) -> C:
         self._connection = None
         try:
             mark = IS_REPEAT if self._is_repeat else TAKES_TURN
-            token = mark.set(self._is_repeat or self._needs_turn)
+            token = mark.set(self._is_repeat or self._takes_turn)
             try:
                 self._connection, self._savepoint = await self._begin(self._statement)
             finally:
                 mark.reset(token)
-            if self._left > 0 or self._is_repeat:
-                self._note_retries(self._connection)  # its warning may raise, so the outer block's state must be intact
             self._outer_undoings = None if self._savepoint is None else self._connection._undoings
             self._connection._undoings = []
+            if not self._statement.read_only:
+                self._open_block = OpenBlock(self._connection)
         except (Exception, KeyboardInterrupt):  # sync: except BaseException:
             await self._abandon()
             raise
         return self._connection
 
-    @property
-    def _needs_turn(self) -> bool:
-        """Whether the caller wants to survive conflicts, but has no loop."""
-        return self._left > 0 and not self._looped and not self._statement.read_only
-
-    def _note_retries(self, connection: AsyncConnection) -> None:
-        if self._savepoint is None:
-            connection._has_retries = True
-            can_help = connection._client.is_local
-        else:
-            can_help = connection._has_retries
-        if self._needs_turn and not can_help:
-            from kvql.support.warning import emit
-
-            emit(errors.TransactionWarning(_NOT_REPEATED))
-
     async def _abandon(self) -> None:
         """Roll back after the exception of a signal handler. Otherwise later statements would join the transaction."""
+        if self._open_block is not None:
+            self._open_block.connection = None
         if self._connection is not None:
             with contextlib.suppress(Error):
                 await self._end(False)
 
     async def __aexit__(
         self, kind: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None
-    ) -> bool | None:
-        # with ``-> bool``, type checkers reject a ``return`` inside the block, though only a loop swallows errors
+    ) -> None:
         try:
+            if self._open_block is not None:
+                self._open_block.connection = None
             await self._end_and_report(kind is None)
         except Error as failure:
-            if self._again(failure):
-                return True
+            self._suggest_retries(failure)
             raise
         except (Exception, KeyboardInterrupt):  # sync: except BaseException:
             if self._savepoint is None:
                 await self._abandon()
             raise
-        if isinstance(e, Error) and self._again(e):
-            return True
-        self._done = True
-        return False
+        if e is not None:
+            self._suggest_retries(e)
 
     async def _end_and_report(self, well: bool) -> None:
         """End the block, and call the functions of ``_on_rollback`` unless its writes stay."""
@@ -184,8 +155,6 @@ class AsyncAttempts(Generic[C]):
                     raise _aborted()
         finally:  # until the transaction has ended, a signal handler's blocks belong to it
             connection._is_in_block = False
-            if connection._has_retries:
-                connection._has_retries = False
 
     async def _commit(self, connection: AsyncConnection) -> None:
         """Commit the transaction. If this fails and the transaction is still open, roll it back.
@@ -221,20 +190,19 @@ class AsyncAttempts(Generic[C]):
                     hint="catch the error outside the block, not inside it",
                 )
 
-    def _again(self, failure: Error) -> bool:
-        if self._savepoint is None and failure.sqlstate in _REPEATED:
-            if not self._looped and failure.sqlstate == errors.CONFLICT:
-                failure.hint = "retry the transaction: async for attempt in con.transaction(retries=5)"
-                if self._needs_turn and self._connection is not None and self._connection._client.is_local:
-                    from kvql.support.warning import emit
+    def _suggest_retries(self, failure: BaseException) -> None:
+        is_conflict = isinstance(failure, Error) and failure.sqlstate == errors.CONFLICT
+        if is_conflict and self._savepoint is None and not self._is_repeat:
+            cast(Error, failure).hint = "to retry, put the work in a function: con.transaction(retries=5).run(function)"
 
-                    emit(errors.TransactionWarning(_NOT_REPEATED))  # the block has lost the turn
-            elif self._looped and self._left > 0:
-                self._left -= 1
-                self._failed = self._is_repeat = True
-                return True
-        self._done = True
-        return False
+
+def _refuse_deferred(outcome: Any) -> NoReturn:
+    """Refuse the result of a function whose body would only run after the commit."""
+    outcome.close()
+    raise TypeError(
+        f"the function returned a {type(outcome).__name__}, which would run after the transaction has ended; "
+        "return a finished result, and use kvql.aio for coroutines"
+    )
 
 
 def _aborted() -> Error:

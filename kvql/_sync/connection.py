@@ -13,7 +13,8 @@ from kvql._sync.cursor import Cursor, warn
 from kvql._sync.transaction import Attempts
 from kvql._sync.watch import Watch
 from kvql.changes import Changes, of_table, summed
-from kvql.client.lane import TransactionState
+from kvql.client.lane import TransactionState, is_write
+from kvql.client.open_blocks import BLOCKS, Places, check_write
 from kvql.client.parse_cache import GET, GET_TEXT
 from kvql.client.rows import Rows
 from kvql.client.sync import Client
@@ -36,7 +37,6 @@ from kvql.values import Json
 
 if TYPE_CHECKING:
     from kvql.client.result_matching import Tally
-    from kvql.client.unsaved import Unsaved
     from kvql.scripts.programs import Script
 
 
@@ -46,8 +46,8 @@ class Connection:
     At the end of a ``with`` block, the connection commits and closes. If the block raises an exception, it rolls back
     instead. If you forget to close a connection, Python closes it for you and emits a ``ResourceWarning``.
 
-    Use a connection from one thread at a time. Assigning to a misspelled setting, such as ``auto_commit``, emits a
-    ``RuntimeWarning``.
+    Use a connection from one thread at a time. Assigning to a misspelled setting, such as ``auto_commit``, raises
+    ``AttributeError``.
     """
 
     Warning: ClassVar = Warning
@@ -71,9 +71,12 @@ class Connection:
     """Whether a block has begun the open transaction, so that it decides the fate of the blocks inside it."""
     _before_statement: Callable[[Any], None] | None = None
     """Set by a dict whose tasks share this connection."""
-    _has_retries = False
-    """Whether that block was given ``retries``."""
-    _unsaved: Unsaved | None = None
+    _is_managed = False
+    """Whether a ``with`` block around the connection, or that of a pool, will end the open transaction."""
+    _implicit_begins = 0
+    _places: Places = frozenset()
+    _guarded: Places = frozenset()
+    """See ``open_blocks`` for these two."""
     _undoings: list[Callable[[], None]] | None = None
     """Inside a block of ``transaction``: the functions that it calls if it rolls back."""
 
@@ -119,8 +122,7 @@ class Connection:
                 self._was_autocommit = self._autocommit
                 self._start_autocommit()
         elif not isinstance(level, str) or level.upper() not in settings.SQLITE_LEVELS:
-            settings.warn_ignored(f"isolation_level = {level!r}", "pass isolation= or autocommit= to connect()")
-            return
+            raise ValueError(f"invalid isolation_level {level!r}; pass isolation= or autocommit= to connect()")
         elif self._isolation_level is None:
             self._autocommit = self._was_autocommit
         self._isolation_level = level and level.upper()
@@ -133,6 +135,8 @@ class Connection:
     def _reset(self, *, autocommit: bool, isolation_level: str | None) -> None:
         """Undo the settings of the last user of a pooled connection. No transaction may be open."""
         vars(self).update(_autocommit=autocommit, _isolation_level="", _is_in_block=False, row_factory=None)
+        if self._guarded:
+            self._guarded = frozenset()
         self._client.claims = self._first_claims
         if isolation_level != "":
             self.isolation_level = isolation_level
@@ -176,10 +180,19 @@ class Connection:
     def last_revision(self) -> int | None:
         """The revision of this connection's most recent commit, for use with ``RESTORE REVISION``.
 
-        It is None until the first commit. Statements and transactions that write nothing don't change it. Tasks that
-        share a connection also share this value.
+        It is None until the first commit, and reads don't change it. If the latest write changed nothing, or hasn't
+        been committed yet, this raises an error (55000), so that you can't undo an earlier commit by mistake.
+
+        Tasks that share a connection also share this value. For a single statement, prefer ``Cursor.revision``.
         """
-        return self._client.last_revision or None
+        lane = self._client._lane
+        if lane.has_written and lane.transaction != "none":
+            message = "the latest write has no revision, because it has not been committed"
+            raise errors.error(errors.NOT_READY, message, hint="call commit() first, or undo it with rollback()")
+        if lane.last_commit.unchanged_at == lane.last_commit.revision:
+            message = "the latest write has no revision, because it changed nothing"
+            raise errors.error(errors.NOT_READY, message, hint="use cursor.revision, which is None after such a write")
+        return lane.last_commit.revision or None
 
     def set_origin(self, *, application_name: str | None = None, comment: str | None = None) -> None:
         """Set the application name and comment that the history records for future commits.
@@ -286,8 +299,8 @@ class Connection:
         client = self._client
         if self._before_statement is not None:
             self._before_statement(self)
-        if self._unsaved is not None:
-            return self._run_after_block(self._unsaved, statement, parameters, timeout, key)
+        if self._guarded and BLOCKS.get():
+            self._check_covered(statement)
         if self._autocommit or client.transaction_state != "none":
             return client.run(statement, parameters, timeout, key=key)
         self._check_open()
@@ -297,6 +310,14 @@ class Connection:
             client.check(parsed, parameters, source)
             self._kvql_ensure_begun(_BEGIN, timeout)
         return client.run(parsed, parameters, timeout, source, key)
+
+    def _check_covered(self, statement: str | ast.Statement | None = None) -> None:
+        """Refuse a write inside another connection's block. Without ``statement``, the caller is about to write."""
+        try:
+            check_write(self._guarded, [self])
+        except Error:
+            if statement is None or is_write(self._client.read(statement)[0]):
+                raise
 
     def _kvql_ensure_begun(self, begin: ast.Begin, timeout: float | None = None, *, is_block: bool = False) -> bool:
         """Begin a transaction unless one is open, and return whether this call has begun it.
@@ -310,44 +331,27 @@ class Connection:
                     self._client.run(begin, None, timeout)
                     if is_block:
                         self._is_in_block = True
+                    else:
+                        self._client._lane.is_implicit = True
+                        self._implicit_begins += 1
         return has_begun
 
-    def _run_after_block(
-        self,
-        unsaved: Unsaved,
-        statement: str | ast.Statement,
-        parameters: Given,
-        timeout: float | None,
-        key: bytes | str | None,
-    ) -> Result:
-        """Run a statement in a transaction whose blocks are savepoints, and follow what becomes of their writes."""
-        parsed, source = self._client.read(statement)
-        reason = "a later statement made the transaction fail" if self.transaction_state == "failed" else ""
-        try:
-            result = self._client.run(parsed, parameters, timeout, source, key)
-        except Error as e:
-            if isinstance(parsed, ast.Commit) and e.sqlstate != errors.OUTCOME_UNKNOWN:
-                reason = reason or f"COMMIT failed with {e.sqlstate}"
-            raise
-        else:
-            unsaved.note(parsed, result.row_count)
-            return result
-        finally:
-            if self.transaction_state == "none":
-                self._end_blocks(reason)
-
-    def _end_blocks(self, reason: str) -> None:
-        """Stop following the finished blocks. ``reason`` is why they are lost, or empty if that is no surprise."""
-        unsaved = self._unsaved
-        if unsaved is None:
-            return
-        self._unsaved = None
-        if reason:
-            unsaved.discard(reason)
-        else:
-            unsaved.forget()
+    @property
+    def _has_only_read(self) -> bool:
+        """Whether a transaction is open only because a read began it, so that a block or a script may take it over."""
+        lane = self._client._lane
+        is_owned = self._is_in_block or self._is_managed or not lane.is_implicit
+        return lane.transaction == "open" and not (is_owned or lane.has_written or lane.has_locks or lane.has_savepoint)
 
     def _run_rows(self, statement: str | ast.Statement, rows: Iterable[Given], timeout: float | None) -> Tally:
+        self._check_covered(statement)
+        lane = self._client._lane
+        earlier = lane.committed
+        tally = self._write_rows(statement, rows, timeout)
+        tally.revision = lane.end_bulk_write(earlier)
+        return tally
+
+    def _write_rows(self, statement: str | ast.Statement, rows: Iterable[Given], timeout: float | None) -> Tally:
         from kvql.client.frames import parameter_sets
         from kvql.client.result_matching import Tally
         from kvql.compiler import bulk, inserts
@@ -366,8 +370,6 @@ class Connection:
                 source=source,
             )
         rows = parameter_sets(parsed, rows)
-        if self._unsaved is not None:
-            self._unsaved.note(parsed, -1)
         if not self._autocommit:
             self._kvql_ensure_begun(_BEGIN, timeout)
         carry_on = client.transaction_state == "none"
@@ -495,26 +497,31 @@ class Connection:
         If a statement fails and you catch the error inside the block, the transaction is still aborted, and the end of
         the block raises an error (25P02). Errors that the client detects, such as syntax errors, don't abort it.
 
-        If a transaction is already open, the block becomes a savepoint. A savepoint can't be ``read_only`` (25001), and
-        isn't retried on its own. Without autocommit, any earlier statement opens a transaction, even ``get``, and the
-        block's writes are then saved only when you call ``commit``. You get a ``TransactionWarning`` if they are
-        discarded instead, for example by ``close``. An explicit ``rollback`` warns only after a failure.
+        The block becomes a savepoint if it is nested in a real transaction: one that has written or locked rows, or
+        that belongs to a BEGIN, an outer block, a ``with connect()`` or a ``pool.connection()``. Its writes are then
+        committed with that transaction. A savepoint can't be ``read_only`` (25001), and isn't retried on its own. If
+        the open transaction has only read, the block takes it over and commits it.
 
-        ``retries`` is how many times to retry after a conflict (40001) or a lost connection (08006), with up to half a
-        second between attempts. To use it, either loop over the returned object and enter each attempt, or call its
-        ``run(function)`` method. Don't leave the loop with ``return`` or ``break``. If you do and the commit fails, the
-        transaction isn't retried, and you only get a ``RuntimeWarning``.
+        To retry after a conflict (40001) or a lost connection (08006), put the work in a function, and call
+        ``transaction(retries=5).run(function)``. The function gets the connection, and ``run`` returns its result.
+        There is a pause of up to half a second between attempts.
 
-        A plain ``with`` block is never retried. In embedded mode, ``retries`` still helps, because the block first
-        waits up to 20 seconds for the write lock, which avoids conflicts. You get a ``TransactionWarning`` where that
-        can't work: on a server, inside a transaction that has no ``retries``, or if the block loses the lock and then
-        fails.
+        A ``with`` block runs only once, and raises an error after a conflict. In embedded mode, ``retries`` makes it
+        wait up to 20 seconds for the write lock first, which avoids conflicts.
+
+        Inside the block, a write through a dict on the same store raises an error (25001), unless the connection was
+        borrowed from that dict. Caches aren't affected.
         """
         self._check_open()
         return Attempts(self._begin, retries=retries, read_only=read_only)
 
     def _begin(self, statement: ast.Begin) -> tuple[Connection, ast.Name | None]:
         """Begin a transaction, or set a savepoint if one is open. Return the connection and the savepoint's name."""
+        if self._client._lane.transaction == "open" and self._has_only_read:
+            if not statement.read_only:
+                self._is_in_block = True  # the earlier reads stay in the transaction, so that they are still checked
+                return self, None
+            self.commit()
         if self.transaction_state == "none":
             try:
                 if self._kvql_ensure_begun(statement, is_block=True):
@@ -533,17 +540,10 @@ class Connection:
         self._savepoints += 1
         savepoint = ast.Name(f"kvql_{self._savepoints}")
         self._client.run(ast.Savepoint(savepoint))
-        if not self._is_in_block:
-            from kvql.client.unsaved import Unsaved
-
-            self._unsaved = self._unsaved or Unsaved()
-            self._unsaved.begin(savepoint)
         return self, savepoint
 
     def _release(self, savepoint: ast.Name) -> None:
         self._client.run(ast.Release(savepoint))
-        if self._unsaved is not None:
-            self._unsaved.end(savepoint, self, is_kept=True)
 
     def _on_rollback(self, undo: Callable[[], None]) -> None:
         """Call a function if a block of ``transaction`` undoes the last statement."""
@@ -552,8 +552,6 @@ class Connection:
 
     def _roll_back_to(self, savepoint: ast.Name) -> None:
         """Undo all changes that were made since ``savepoint``, and remove the savepoint."""
-        if self._unsaved is not None:
-            self._unsaved.end(savepoint, self, is_kept=False)
         self._client.run(ast.Rollback(savepoint))
         self._client.run(ast.Release(savepoint))
 
@@ -572,10 +570,7 @@ class Connection:
 
         Any other use of a closed connection raises ``InterfaceError``.
         """
-        try:
-            self._client.close()
-        finally:
-            self._end_blocks("the connection was closed without a commit")
+        self._client.close()
 
     def _check_open(self) -> None:
         self._client.check_open()
@@ -585,6 +580,7 @@ class Connection:
 
     def __enter__(self) -> Connection:
         self._check_open()
+        self._is_managed = True
         return self
 
     def __exit__(self, kind: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None) -> None:

@@ -4,11 +4,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
 from kvql.changes import Changes, TableChanges
+from kvql.client.lane import is_write
 from kvql.client.rows import Row, Rows, as_python
 from kvql.compiler import Given
 from kvql.errors import Error, InterfaceError, ProgrammingError
@@ -40,6 +42,7 @@ class Cursor:
         self.row_factory = connection.row_factory
         """Makes the rows that ``fetchone``, ``fetchmany``, ``fetchall`` and iteration return; see the connection's."""
         self._result: Result | None = None
+        self._statement: str | ast.Statement | None = None
         self._rows: list[Row] = []
         self._index = 0
         """The index of the next row to return, in the list ``_rows``."""
@@ -116,9 +119,20 @@ class Cursor:
         return [] if self._result is None else self._result.notices
 
     @property
-    def revision(self) -> int:
-        """The revision (number of a commit) that the statement wrote or read. It is 0 before the first statement."""
-        return 0 if self._result is None else self._result.revision
+    def revision(self) -> int | None:
+        """The revision (number of a commit) that the statement wrote or read. It is 0 before the first statement.
+
+        It is None after a write that made no commit, because it changed nothing or is part of an open transaction.
+        After ``executemany`` or IMPORT, it is the last of their commits.
+        """
+        result = self._result
+        if result is None:
+            return 0
+        if not result.committed and self._statement is not None:
+            statement, _ = self.connection._client.read(self._statement)
+            if is_write(statement) or isinstance(statement, ast.Commit):
+                return None
+        return result.revision
 
     @property
     def rows(self) -> list[Row]:
@@ -161,6 +175,7 @@ class Cursor:
         if isinstance(statement, str) and (result.notices or " --" in statement or " VALUE " in statement):
             self.connection._client.add_advice(result, statement)
         self._result = result
+        self._statement = statement
         rows = result.rows
         if type(rows) is list:
             self._rows = self._converted(rows)
@@ -203,10 +218,16 @@ class Cursor:
         self._changes = tally.changes
         if tally.error is not None:
             raise tally.first_error()
-        if tally.notices:
-            notices = list(dict.fromkeys(tally.notices))
-            self._result = Result(row_count=tally.row_count, changes=tally.changes, notices=notices)
-            warn(notices)
+        notices = list(dict.fromkeys(tally.notices))
+        self._statement = statement
+        self._result = Result(
+            row_count=tally.row_count,
+            changes=tally.changes,
+            notices=notices,
+            revision=tally.revision,
+            committed=tally.revision,
+        )
+        warn(notices)
         return self
 
     def executescript(
@@ -223,7 +244,31 @@ class Cursor:
         If the script has a syntax error, nothing is executed. Files included with SOURCE aren't checked in advance. Any
         other error stops the script. The error's ``file`` and ``line`` attributes locate the mistake, and ``statement``
         is the index of the statement that failed.
+
+        Without autocommit, the script's statements begin a transaction, which is committed at the end of the script,
+        or rolled back after an error. If the script is nested in a real transaction, as ``Connection.transaction``
+        defines it, it becomes part of that transaction instead.
         """
+        connection = self.connection
+        lane = connection._client._lane
+        # a transaction that has only read is taken over, because in sqlite3 it wouldn't exist
+        begins = -1 if connection._has_only_read else connection._implicit_begins
+        try:
+            self._run_script(script, parameters, timeout)
+        except BaseException:
+            if lane.is_implicit and connection._implicit_begins != begins:
+                with suppress(Error):
+                    connection._roll_back_open()
+            raise
+        if lane.is_implicit and connection._implicit_begins != begins and not connection._is_in_block:
+            connection.commit(timeout=timeout)
+            if self._result is not None and self.revision is None:
+                with suppress(Error):  # the script has changed nothing
+                    self._result.revision = self._result.committed = connection.last_revision or 0
+        return self
+
+    def _run_script(self, script: Script, parameters: Mapping[str, Any] | None, timeout: float | None) -> None:
+        """Execute a script, and leave its transaction open."""
         from kvql._sync.script import execute
 
         self._begin()
@@ -233,7 +278,6 @@ class Cursor:
             self._begin()
             raise
         self.connection._client.finish_load()
-        return self
 
     def setinputsizes(self, sizes: Sequence[Any]) -> None:
         """Do nothing; PEP 249 requires this method."""
@@ -379,7 +423,8 @@ class Cursor:
             message = "no statement has been executed" if self._count < 0 else "executemany returns no rows"
             raise ProgrammingError(message, sqlstate="24000")
         if self._result.columns is None:
-            raise ProgrammingError("the last statement returned no rows", sqlstate="24000")
+            message = "the last statement returned no rows" if self._count < 0 else "executemany returns no rows"
+            raise ProgrammingError(message, sqlstate="24000")
 
     def __enter__(self) -> Cursor:
         return self

@@ -149,6 +149,7 @@ class Cache(Store[V, K]):
     def _set_up(self, *arguments: Any, **more: Any) -> None:
         super()._set_up(*arguments, **more)
         backend = self._kvql_backend
+        backend.stay_independent()
         self._home = Namespace(backend, self._namespace)
         self._claims = (QuickClaims if backend.syncs_lazily else Claims)(backend, self._namespace)
         self._names = FunctionNames(None if backend.target.kind == "memory" else (backend.location, self._namespace))

@@ -129,6 +129,8 @@ class Tally:
     error: Error | None = None
     notices: list[Notice] = field(default_factory=list)
     changes: Changes = ()
+    revision: int = 0
+    """The last commit that the call made."""
 
     def blame(self, error: Error, index: int) -> None:
         if error.skipped:

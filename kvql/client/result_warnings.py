@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kvql.errors import DOUBTS, SLIP, ResultWarning, SlipWarning
+from kvql.errors import DOUBTS, ResultWarning
 from kvql.result import Notice
 from kvql.support.warning import emit
 
@@ -13,9 +13,7 @@ def warn(notices: Sequence[Notice]) -> None:
     """Emit the warnings for these notices in order, at the caller's line."""
     for notice in notices:
         message = notice.message + (f"\nHINT: {notice.hint}" if notice.hint else "")
-        if notice.sqlstate == SLIP:
-            emit(SlipWarning(message))
-        elif notice.severity == "WARNING" or notice.sqlstate in DOUBTS:
+        if notice.severity == "WARNING" or notice.sqlstate in DOUBTS:
             warning = ResultWarning(message)
             warning.severity = notice.severity
             emit(warning)

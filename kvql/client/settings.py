@@ -1,4 +1,4 @@
-"""Support the settings that programs for ``sqlite3`` assign to a connection, and warn of those without an effect."""
+"""Support the settings that programs for ``sqlite3`` assign to a connection, and refuse those without an effect."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from functools import lru_cache, partial
 from typing import Any, Final
 
 from kvql.language.names import is_slip
-from kvql.support.warning import emit
 
 SQLITE_LEVELS: Final = ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
 _SETTINGS: Final = ("autocommit", "isolation_level", "row_factory")
@@ -17,14 +16,14 @@ _ADVICE: Final = {
     "text_factory": "text is always returned as str; to convert it, set row_factory",
     "cursor_factory": "to convert rows, set row_factory",
     "read_only": "pass read_only=True to connect() or transaction()",
-    "declared_types": "pass declared_types=True to connect()",
+    "timeout": "pass timeout= to connect() or execute()",
     "isolation": "pass isolation= to connect()",
 }
 """The settings of other drivers, and arguments of ``connect``, with what to do instead."""
 
 
 def check_attribute(name: str, value: object) -> None:
-    """Warn if a new attribute of a connection looks like a setting. Other names belong to the program."""
+    """Refuse a new attribute of a connection that looks like a setting. Other names belong to the program."""
     if name == "text_factory" and value is str:
         return
     written = _letters(name)
@@ -33,11 +32,7 @@ def check_attribute(name: str, value: object) -> None:
         f"did you mean {one}?" for one in _SETTINGS if written == _letters(one) or is_slip(written, _letters(one))
     ]
     if advice:
-        warn_ignored(name, advice[0])
-
-
-def warn_ignored(setting: str, advice: str) -> None:
-    emit(RuntimeWarning(f"{setting} has no effect on a connection; {advice}"))
+        raise AttributeError(f"a connection has no attribute {name!r}; {advice[0]}")
 
 
 def _letters(name: str) -> str:

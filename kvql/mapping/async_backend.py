@@ -15,8 +15,8 @@ from weakref import WeakKeyDictionary, WeakSet
 
 from kvql import ast, errors
 from kvql._async import AsyncAttempts, AsyncConnection
+from kvql.client import open_blocks
 from kvql.client.connection_sharing import alias_of
-from kvql.mapping import separate_dicts
 from kvql.mapping.blocks import CLOSED
 from kvql.mapping.cancellation import ANSWER_S, Cancellation
 
@@ -38,7 +38,7 @@ class AsyncBackend:
         """The connection for everything that runs outside a transaction."""
         self.target: Final = target
         self.is_remote: Final = not connection._client.is_local
-        self._places = separate_dicts.places_of(target)
+        connection._guarded = connection._places
         self._unprepared: WeakSet[AsyncBorrowedBackend] = WeakSet()
         """The dicts from ``open`` whose namespaces may not exist yet."""
 
@@ -55,21 +55,16 @@ class AsyncBackend:
             with suppress(errors.Error):  # that dict reports the error when it is used
                 await backend.prepare()
 
-    def note_transaction(self, block: _Block) -> None:
-        separate_dicts.note_transaction(block, self, self._places)
-
     def check_write(self) -> None:
-        """Warn if the caller is inside the transaction of a separately opened dict on the same store."""
-        separate_dicts.check_write(self, self._places)
+        """Refuse a write inside a block that wouldn't cover it."""
+        block = self._block()
+        open_blocks.check_write(self.shared._guarded, [] if block is None else [block.connection])
 
     @asynccontextmanager
     async def connection(self) -> AsyncIterator[AsyncConnection]:
         """Lend the connection of the caller's transaction, or else the shared one."""
         block = self._block()
-        earlier = self.shared.last_revision
         yield self.shared if block is None else block.connection
-        if self.shared.last_revision != earlier:
-            self.check_write()
 
     def _block(self) -> _Block | None:
         """Return the innermost open block that covers the running task."""
@@ -93,20 +88,20 @@ class AsyncBackend:
 
     async def run(self, work: Callable[..., Awaitable[T]], *arguments: Any, writes: bool = True) -> T:
         """Return ``work(connection, *arguments)``, inside the caller's transaction if there is one."""
-        if writes and separate_dicts.TRANSACTIONS.get():
+        if writes and open_blocks.BLOCKS.get():
             self.check_write()
         block = await self.lock_block()
         if block is None:
             return await work(self.shared, *arguments)
         try:
-            block.has_written |= writes
             return await work(block.connection, *arguments)
         finally:
             block.lock.release()
 
     async def run_urgently(self, work: Callable[..., Awaitable[T]], *arguments: Any) -> T:
         """Like ``run``, but outside the caller's transaction, so that it never waits for another task."""
-        return await work(self.shared, *arguments)
+        with open_blocks.outside_blocks():
+            return await work(self.shared, *arguments)
 
     async def run_waiting(self, work: Callable[[AsyncConnection], Awaitable[T]], *cancellations: Cancellation) -> T:
         """Like ``run``, for a write with WAIT. Each of the ``cancellations`` ends it with an error (57014)."""
@@ -267,8 +262,6 @@ class _Block:
         self.lock = asyncio.Lock()
         self.is_open = True
         self.has_succeeded = False
-        self.has_written = False
-        """Whether an operation of a dict or a queue has written, as opposed to the program's own SQL."""
 
     @property
     def is_orphan(self) -> bool:
@@ -316,6 +309,7 @@ class _Transaction(AsyncAttempts[AsyncConnection]):
         if outer is None:
             await self._backend.prepare_namespaces()
             begun = await self._backend.shared._begin_in_lane(statement)
+            begun[0]._guarded = begun[0]._places
         else:
             try:
                 outer.connection._check_open()
@@ -326,8 +320,6 @@ class _Transaction(AsyncAttempts[AsyncConnection]):
         self._block = _Block(self._backend, begun[0], outer)
         # ended blocks are removed here, because a block can end in another context
         _ENTERED.set((*[block for block in _ENTERED.get() if block.is_open], self._block))
-        if not statement.read_only:
-            self._backend.note_transaction(self._block)
         return begun
 
     async def _end(self, well: bool) -> None:
@@ -344,17 +336,6 @@ class _Transaction(AsyncAttempts[AsyncConnection]):
             await self._close(well=True)
         finally:
             block.lock.release()
-
-    async def _commit(self, connection: AsyncConnection) -> None:
-        earlier = connection.last_revision
-        await super()._commit(connection)
-        self._has_written_sql = connection.last_revision != earlier and not self._block.has_written
-
-    async def _end_and_report(self, well: bool) -> None:
-        self._has_written_sql = False
-        await super()._end_and_report(well)
-        if self._has_written_sql:  # only now, so that a warning that raises isn't mistaken for a failed commit
-            self._backend.check_write()
 
     async def _close(self, *, well: bool) -> None:
         block = self._block

@@ -16,6 +16,7 @@ from kvql import ast, errors
 from kvql._async.connection import AsyncConnection
 from kvql._async.cursor import AsyncCursor, warn
 from kvql._async.transaction import AsyncAttempts
+from kvql.client.open_blocks import outside_blocks
 from kvql.client.parse_cache import GET, GET_TEXT
 from kvql.client.rows import Row
 from kvql.compiler import Given
@@ -132,7 +133,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
 
     async def _create_namespace(self) -> None:
         self._kvql_adapt_to(())
-        # opening a dict doesn't count as a write, which would get a warning inside the transaction of another dict
+        # opening a dict doesn't count as a write, which would be refused inside the transaction of another dict
         await self._call(self._kvql_prepare_on, writes=False)
 
     async def _kvql_prepare_on(self, connection: AsyncConnection) -> bool:
@@ -696,7 +697,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
 
     async def _newest_revision(self) -> int:
         cursor = await self._call(AsyncConnection.execute, "SELECT 1", writes=False)
-        return cursor.revision
+        return cursor.revision or 0
 
 
 class _JsonCursor(AsyncCursor):
@@ -737,7 +738,7 @@ async def catch_up(connection: AsyncConnection) -> None:
     transport = cast("WireTransport", client._transport)
     if not client.is_local and transport.reads_can_lag and connection.transaction_state == "none":
         cursor = await connection.execute("SELECT 1")  # a query without a namespace is always exact
-        transport.note_revision(cursor.revision)
+        transport.note_revision(cursor.revision or 0)
 
 
 async def _exactly(connection: AsyncConnection, read: Callable[..., Awaitable[T]], *arguments: Any) -> T:
@@ -755,17 +756,22 @@ def _warn_of_absent_fields(notices: Iterable[Notice]) -> None:
 async def _create(connection: AsyncConnection, statement: str) -> bool:
     """Run a CREATE statement if the user may do so. Return False if a read-only transaction prevents it for now."""
     is_in_transaction = connection.transaction_state != "none"
+    last_commit = connection._client._lane.last_commit
+    unchanged_at = last_commit.unchanged_at
     try:
-        if is_in_transaction:
-            async with connection.transaction():  # a refusal must not abort the caller's transaction
+        with outside_blocks():
+            if is_in_transaction:
+                async with connection.transaction():  # a refusal must not abort the caller's transaction
+                    await connection.execute(statement)
+            else:
                 await connection.execute(statement)
-        else:
-            await connection.execute(statement)
     except errors.Error as e:
         if e.sqlstate not in _MAY_NOT_CREATE:
             explain(e, (), is_encoded=True)
             raise
         return not (is_in_transaction and e.sqlstate == errors.READ_ONLY)
+    finally:
+        last_commit.unchanged_at = unchanged_at  # this isn't one of the program's writes
     return True
 
 

@@ -15,13 +15,13 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from kvql import ast, errors
+from kvql.client import open_blocks
 from kvql.client.opening import access_of
 from kvql.client.parse_cache import GET_TEXT
 from kvql.dbapi import Attempts, Connection
 from kvql.hosts import greenlets
 from kvql.hosts.signals import Shield
-from kvql.mapping import separate_dicts
-from kvql.mapping.blocks import CLOSED, OUTLIVED, Block, Held, TransactionBlock, undone_error, warn
+from kvql.mapping.blocks import CLOSED, Block, Held, TransactionBlock, outlived_error, undone_error
 from kvql.mapping.cancellation import ANSWER_S
 from kvql.pool import ConnectionPool
 
@@ -45,7 +45,8 @@ class Backend:
         self._pool = pool
         self.target: Final = pool._parsed
         self.is_remote: Final = self.target.remote
-        self._places = separate_dicts.places_of(self.target)
+        self.guarded = pool._places
+        """See ``open_blocks``."""
         self.replica: Replica | None = None
         """A replica that must catch up whenever a connection is returned, so that no later read is older."""
         self._key_reader: KeyReader | None = None
@@ -109,12 +110,15 @@ class Backend:
         """Return a transaction whose block gets the connection that ``lend`` makes of ours."""
         return _Transaction(self, self._held, lend, read_only, retries)
 
-    def note_transaction(self, block: Block) -> None:
-        separate_dicts.note_transaction(block, self, self._places)
-
     def check_write(self) -> None:
-        """Warn if the caller is inside the transaction of a separately opened dict on the same store."""
-        separate_dicts.check_write(self, self._places)
+        """Refuse a write inside a block that wouldn't cover it."""
+        if self._held.undone:
+            self._held.choose(writes=False)  # the caller's own block may have failed, which is the better error
+        open_blocks.check_write(self.guarded, self._held.blocks.values())
+
+    def stay_independent(self) -> None:
+        """Allow writes inside the blocks of other dicts and connections, as a cache needs to."""
+        self.guarded = self._pool._marker
 
     # ── running statements ────────────────────────────────────────────────────────────────────────────────────────
 
@@ -124,7 +128,7 @@ class Backend:
         ``work`` must leave the settings of the connection as it found them. Pass ``catches_up=False`` if it doesn't
         concern the replica.
         """
-        if writes and separate_dicts.TRANSACTIONS.get():
+        if writes and open_blocks.BLOCKS.get():
             self.check_write()
         held = self._held
         if (
@@ -231,7 +235,7 @@ class Backend:
             self._prepare_for_threads()
         connection = None
         if self._held.blocks or self._held.undone:
-            connection = self._held.choose(self._pool, writes=writes, begins=block is not None)
+            connection = self._held.choose(writes=writes)
         if connection is None:
             return self._borrow(block or Block(), commits_last, gives_up)
         return nullcontext(connection) if block is None else self._nest(block, connection)
@@ -327,10 +331,8 @@ class _Transaction(Attempts[Connection]):
     def __init__(self, backend: Backend, held: Held, lend: _Lend, read_only: bool, retries: int) -> None:
         # no reference to ``self``: if a signal keeps ``__exit__`` from running, freeing this object ends the loan
         self._lent = lent = ExitStack()
-        self._backend = backend
         self._held = held
         self._lend = lend
-        self._has_written_sql = False
         self._blocks = blocks = list[Block]()
 
         def begin(statement: ast.Begin) -> tuple[Connection, ast.Name | None]:
@@ -338,8 +340,7 @@ class _Transaction(Attempts[Connection]):
             blocks.append(block)
             connection = lent.enter_context(backend.connection(block, writes=not read_only))
             _, block.savepoint = connection._begin(statement)
-            if not read_only:
-                backend.note_transaction(block)
+            connection._guarded = backend.guarded
             return connection, block.savepoint
 
         super().__init__(begin, retries=retries, read_only=read_only)
@@ -348,24 +349,25 @@ class _Transaction(Attempts[Connection]):
         block = self._blocks[-1]
         if block not in self._held.undone:
             self._held.undo_after(block)
-            super()._end(well)
+            is_outlived = well and self._held.has_block_inside(block)
+            super()._end(well and not is_outlived)
+            if is_outlived:
+                raise outlived_error()
             return
-        self._savepoint = None  # no outer block repeats this one, so its own loop must
+        self._savepoint = None  # no outer block repeats this one, so its own ``run`` must
         if well:
             raise undone_error()
 
     def _commit(self, connection: Connection) -> None:
-        if self._held.has_written(connection):
+        if len(self._held.blocks) > 1 and connection._client._lane.has_written:
             self._held.refuse_to_wait(connection)  # after this error, the pool rolls back
-        earlier = connection.last_revision
         super()._commit(connection)
-        self._has_written_sql = connection.last_revision != earlier and not self._blocks[-1].has_written
 
     def _end_savepoint(self, connection: Connection, savepoint: ast.Name, well: bool) -> None:
-        if self._blocks[-1].is_open:
+        if self._blocks[-1].is_open:  # otherwise the pool may have lent the connection again
             super()._end_savepoint(connection, savepoint, well)
-        else:  # the pool may have lent the connection again
-            warn(OUTLIVED)
+        elif well:
+            raise outlived_error()
 
     def __enter__(self) -> Connection:
         try:
@@ -379,19 +381,11 @@ class _Transaction(Attempts[Connection]):
             self._lent.__exit__(type(failure), failure, failure.__traceback__)
             raise
 
-    def __exit__(
-        self, kind: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None
-    ) -> bool | None:
+    def __exit__(self, kind: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None) -> None:
         try:
-            repeats = super().__exit__(kind, e, tb)
+            super().__exit__(kind, e, tb)
         except BaseException as failure:
             # pass the error on to the pool, which would otherwise commit a transaction that is still open
             self._lent.__exit__(type(failure), failure, failure.__traceback__)
-            self._blocks[-1].report_rollback()
             raise
         self._lent.close()
-        if kind is not None or repeats:
-            self._blocks[-1].report_rollback()
-        elif self._has_written_sql:  # only now, so that a warning that raises isn't mistaken for a failed commit
-            self._backend.check_write()
-        return repeats

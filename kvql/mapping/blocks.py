@@ -1,8 +1,8 @@
 """Find the connection for an operation of a ``Store``, if ``with`` blocks of its thread hold some.
 
 A block covers the task that has entered it, and the tasks that inherit its context. It never covers another thread,
-because a connection serves one thread at a time. Any other task of the thread gets a connection of its own, unless it
-could then wait for a lock of the block. That wait would stop the block too, so the task joins it and gets a warning.
+because a connection serves one thread at a time. Any other task of the thread gets a connection of its own. If its
+write would then wait for a lock of the block, it is refused, because that wait would stop the block too.
 
 The transactions on one connection are savepoints, which must end in reverse order. So if an earlier one goes on or
 ends, the later ones of other tasks are undone, and fail with 40001.
@@ -17,27 +17,13 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
-from kvql.support.warning import emit
 
 if TYPE_CHECKING:
     from kvql import ast
     from kvql.dbapi import Connection
-    from kvql.pool import ConnectionPool
 
-_JOINED: Final = (
-    "this task has joined another task's open transaction, so its writes will be lost if that task rolls back\n"
-    "HINT: do not await inside store.transaction(), or use kvql.aio"
-)
-OUTLIVED: Final = (
-    "this block was not atomic: it was part of another transaction, which ended before the block did\n"
-    "HINT: do not yield inside a nested store.transaction()"
-)
 CLOSED: Final = ("the store is closed", "reopen the store; it is closed automatically at the end of a with block")
 """The message and the hint of the error."""
-_NOT_UNDONE: Final = (
-    "the rollback did not undo writes made by tasks that were started outside the transaction block\n"
-    "HINT: to include these tasks in the transaction, start them inside store.transaction()"
-)
 _ENTERED: Final[ContextVar[tuple[Block, ...]]] = ContextVar("kvql_blocks", default=())
 """The blocks that cover the running task, and some that have ended."""
 
@@ -48,9 +34,6 @@ class Block:
     is_open = True
     is_transaction = False
     read_only = False
-    has_written = False
-    is_bypassed = False
-    """Whether another task of the thread has written outside this transaction."""
     savepoint: ast.Name | None = None
     is_in_loop = True
     """False for a transaction that began outside an event loop."""
@@ -62,11 +45,6 @@ class Block:
             _ENTERED.set((self,))
         else:
             _ENTERED.set((*filter(attrgetter("is_open"), entered), self))
-
-    def report_rollback(self) -> None:
-        """Warn if the program may expect more to be undone. Nothing shows whether the block has awaited that task."""
-        if self.is_bypassed and not self.read_only:
-            warn(_NOT_UNDONE, errors.RollbackWarning)
 
 
 class TransactionBlock(Block):
@@ -88,26 +66,18 @@ class Held:
         self.is_reading = False
         """Whether the thread is inside ``Backend.read_directly``. Only finalizers and signal handlers can see this."""
 
-    def choose(self, pool: ConnectionPool, *, writes: bool, begins: bool) -> Connection | None:
+    def choose(self, *, writes: bool) -> Connection | None:
         """Return the held connection that the running task must use, or None if it needs one of its own."""
         entered = self._entered()
         own = [block for block in self.blocks if block in entered]
-        connection = self.blocks[own[-1]] if own else self._to_join(pool, begins)
-        if writes:
-            for block in self.blocks:
-                if self.blocks[block] is not connection:
-                    block.is_bypassed = True
-        if connection is None or not writes:
-            return connection
-        if own:
-            own[0].has_written = True
-        if len(own) < len(self.blocks):
+        connection = self.blocks[own[-1]] if own else None
+        if writes and len(own) < len(self.blocks):
+            # such a block runs this code with an older context, as ``asyncio.Runner`` does
+            if not own and any(not (block.is_in_loop or block.read_only) for block in self.blocks):
+                raise _foreign_transaction()
             self.refuse_to_wait(connection)
-            self.make_way(connection)
-            others = [block for block, held in self.blocks.items() if held is connection and block not in own]
-            is_foreign = not own or any(block.is_transaction for block in others)
-            if is_foreign and connection.transaction_state != "none":
-                warn(_JOINED)
+            if connection is not None:
+                self.make_way(connection)
         return connection
 
     def _entered(self) -> tuple[Block, ...]:
@@ -118,12 +88,14 @@ class Held:
         return entered
 
     def make_way(self, connection: Connection) -> None:
-        """Keep the next statement of the running task's transaction out of the savepoints of other tasks."""
+        """Keep the next statement of the running task out of the transactions and savepoints of other tasks."""
         for block in reversed(self._entered()):
             held = self.blocks.get(block)
             if block.is_transaction and held is not None and vars(held) is vars(connection):  # it may be an alias
                 self.undo_after(block)
                 return
+        if any(block.is_transaction and vars(held) is vars(connection) for block, held in self.blocks.items()):
+            raise _foreign_transaction()
 
     def undo_after(self, earlier: Block) -> None:
         """Roll back the transactions that other tasks have begun inside a block."""
@@ -144,18 +116,10 @@ class Held:
             else:
                 connection._roll_back_to(later[0].savepoint)
 
-    def _to_join(self, pool: ConnectionPool, begins: bool) -> Connection | None:
-        is_remote = pool._parsed.remote
-        for block, connection in self.blocks.items():
-            if not block.is_in_loop:
-                return connection  # the block runs this code with an older context, as ``asyncio.Runner`` does
-            if block.read_only or connection.transaction_state == "none":
-                continue
-            if (is_remote and not block.is_transaction) or connection._client.reads_committed or _has_lock(connection):
-                return connection
-        if is_remote and pool._is_exhausted and not begins:
-            return next(iter(self.blocks.values()))
-        return None
+    def has_block_inside(self, outer: Block) -> bool:
+        """Return whether a transaction that began inside a block is still open, as in a suspended generator."""
+        stack = [block for block, held in self.blocks.items() if held is self.blocks.get(outer)]
+        return bool(stack) and stack[-1] is not outer
 
     def forget(self, first: Block, connection: Connection) -> None:
         try:
@@ -165,10 +129,7 @@ class Held:
                 block.is_open = False
                 del self.blocks[block]
 
-    def has_written(self, connection: Connection) -> bool:
-        return any(block.has_written for block, held in self.blocks.items() if held is connection)
-
-    def refuse_to_wait(self, connection: Connection) -> None:
+    def refuse_to_wait(self, connection: Connection | None) -> None:
         """Raise 55P03 if a write on this connection would wait for another task of the thread."""
         if any(held is not connection and _has_lock(held) for held in self.blocks.values()):
             raise errors.error(
@@ -178,8 +139,20 @@ class Held:
             )
 
 
-def warn(message: str, category: type[Warning] = errors.TransactionWarning) -> None:
-    emit(category(message))
+def _foreign_transaction() -> errors.Error:
+    return errors.error(
+        errors.ACTIVE_TRANSACTION,
+        "this statement would become part of another task's open transaction",
+        hint="do not await inside store.transaction(), or use kvql.aio",
+    )
+
+
+def outlived_error() -> errors.Error:
+    return errors.error(
+        errors.TRANSACTION_ABORTED,
+        "the transaction was rolled back, because a nested block was still open when the outer block ended",
+        hint="do not yield inside a nested store.transaction()",
+    )
 
 
 def undone_error() -> errors.Error:
@@ -192,8 +165,10 @@ def undone_error() -> errors.Error:
 
 
 def _has_lock(connection: Connection) -> bool:
+    """Return whether others must wait until the transaction ends. A plain write's lock gives way after a second."""
     if not connection._client.is_local:  # a server cannot see that two connections belong to one thread
-        return connection.transaction_state != "none" and connection._client._lane.may_hold_locks
+        lane = connection._client._lane
+        return lane.transaction != "none" and (lane.has_locks or (lane.has_written and lane.reads_committed))
     return getattr(connection._client._transport, "has_firm_turn", False)
 
 

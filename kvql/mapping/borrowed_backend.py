@@ -31,6 +31,7 @@ class BorrowedBackend(Backend):
         """``create_namespace`` returns False if it must be called again later."""
         super().__init__(lender._pool)
         self._owner: Final[Backend] = lender._owner if isinstance(lender, BorrowedBackend) else lender
+        self.guarded = self._owner.guarded
         self._namespace = namespace
         self._is_first_namespace = namespace == self._pool._namespace
         self._create_namespace = create_namespace

@@ -17,6 +17,7 @@ from kvql import ast, errors
 from kvql._sync.connection import Connection
 from kvql._sync.cursor import Cursor, warn
 from kvql._sync.transaction import Attempts
+from kvql.client.open_blocks import outside_blocks
 from kvql.client.parse_cache import GET, GET_TEXT
 from kvql.client.rows import Row
 from kvql.compiler import Given
@@ -131,7 +132,7 @@ class Pairs(ABC, OfTypes[V, K]):
 
     def _create_namespace(self) -> None:
         self._kvql_adapt_to(())
-        # opening a dict doesn't count as a write, which would get a warning inside the transaction of another dict
+        # opening a dict doesn't count as a write, which would be refused inside the transaction of another dict
         self._call(self._kvql_prepare_on, writes=False)
 
     def _kvql_prepare_on(self, connection: Connection) -> bool:
@@ -691,7 +692,7 @@ class Pairs(ABC, OfTypes[V, K]):
 
     def _newest_revision(self) -> int:
         cursor = self._call(Connection.execute, "SELECT 1", writes=False)
-        return cursor.revision
+        return cursor.revision or 0
 
 
 class _JsonCursor(Cursor):
@@ -730,7 +731,7 @@ def catch_up(connection: Connection) -> None:
     transport = cast("WireTransport", client._transport)
     if not client.is_local and transport.reads_can_lag and connection.transaction_state == "none":
         cursor = connection.execute("SELECT 1")  # a query without a namespace is always exact
-        transport.note_revision(cursor.revision)
+        transport.note_revision(cursor.revision or 0)
 
 
 def _exactly(connection: Connection, read: Callable[..., T], *arguments: Any) -> T:
@@ -748,17 +749,22 @@ def _warn_of_absent_fields(notices: Iterable[Notice]) -> None:
 def _create(connection: Connection, statement: str) -> bool:
     """Run a CREATE statement if the user may do so. Return False if a read-only transaction prevents it for now."""
     is_in_transaction = connection.transaction_state != "none"
+    last_commit = connection._client._lane.last_commit
+    unchanged_at = last_commit.unchanged_at
     try:
-        if is_in_transaction:
-            with connection.transaction():  # a refusal must not abort the caller's transaction
+        with outside_blocks():
+            if is_in_transaction:
+                with connection.transaction():  # a refusal must not abort the caller's transaction
+                    connection.execute(statement)
+            else:
                 connection.execute(statement)
-        else:
-            connection.execute(statement)
     except errors.Error as e:
         if e.sqlstate not in _MAY_NOT_CREATE:
             explain(e, (), is_encoded=True)
             raise
         return not (is_in_transaction and e.sqlstate == errors.READ_ONLY)
+    finally:
+        last_commit.unchanged_at = unchanged_at  # this isn't one of the program's writes
     return True
 
 

@@ -281,28 +281,22 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         Until the block ends, this thread reads from the server instead of from the replica.
         """
         with self._kvql_backend.connection(commits_last=False) as connection:
-            earlier = connection.last_revision
+            connection._guarded = self._kvql_backend.guarded
             yield connection
-            if connection.last_revision != earlier:
-                self._kvql_backend.check_write()
 
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Connection]:
         """Run this thread's or task's operations in a transaction, in the same way as ``Connection.transaction``.
 
-        The transaction also covers asyncio tasks that start inside the block, until the block ends. It never covers
-        another thread, even one started by ``asyncio.to_thread``.
-
-        It covers the dicts from ``open`` too, but not those from another call of ``kvql.open``. Writing through such a
-        dict inside the block emits a ``ResultWarning``, unless the transaction is read-only.
+        The transaction covers the dicts from ``open``, and the asyncio tasks that start inside the block, until the
+        block ends. A write that it can't cover raises an error (25001): one through a dict from another call of
+        ``kvql.open`` on the same store, or one in a thread from ``asyncio.to_thread``. Caches, lease renewals and other
+        threads and tasks are independent of the transaction, and so is everything around a read-only one.
 
         If the block awaits anything, prefer ``kvql.aio.open``, which doesn't have these limitations:
 
-        - Writes by other tasks are committed separately, so rolling back emits a ``RollbackWarning``.
-        - If those writes might have to wait for the block's locks, they join its transaction instead, and you get a
-          ``TransactionWarning``. They are then no longer isolated from it. This happens after a write on a server, at
-          READ COMMITTED, and after an explicit lock. A task that already has its own transaction open can't join, and
-          gets a lock error (55P03).
-        - If a task starts a transaction inside another task's transaction, it becomes a savepoint. If the outer
+        - If another task's write would have to wait for the block's locks, it raises a lock error (55P03). This happens
+          after an explicit lock, and after a write at READ COMMITTED.
+        - If a task that was started inside the block starts a transaction, it becomes a savepoint. If the outer
           transaction continues or ends first, the inner one is rolled back with a serialization error (40001).
         """
         return self._kvql_backend.transaction(read_only=read_only, retries=retries)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 def can_pipeline(timeout: float | None) -> bool:
     """Return whether it is safe to pipeline writes, given the timeout and the current warning filters."""
-    return timeout is None and not may_raise(errors.ResultWarning, errors.SlipWarning)  # any write can cause these
+    return timeout is None and not may_raise(errors.ResultWarning)  # any write can cause one
 
 
 class ProgramFlight(Flight):

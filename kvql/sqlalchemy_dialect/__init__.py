@@ -107,7 +107,7 @@ class KvqlDialect(Reflecting):
 
     def do_execute(self, cursor: Any, statement: str, parameters: Any, context: Any = None) -> None:
         if context is not None and context.isddl:
-            cursor.executescript(statement)
+            cursor._run_script(statement, None, None)  # ``executescript`` would commit
         else:
             _execute(lambda text: cursor.execute(text, parameters), statement, cursor, context)
 

@@ -62,6 +62,15 @@ class Target(Struct, frozen=True):
         )
 
     @property
+    def addresses(self) -> frozenset[str]:
+        """Normalized addresses. Two targets are the same store if they have one in common."""
+        if self.kind == "memory":
+            return frozenset()
+        if self.kind == "server":
+            return frozenset([f"{'localhost' if at.loopback else at.place.lower()}:{at.port}" for at in self.places])
+        return frozenset([self.place if self.kind == "redis" else os.path.realpath(os.path.expanduser(self.place))])
+
+    @property
     def remote(self) -> bool:
         return self.kind in ("server", "unix")
 

@@ -111,26 +111,6 @@ async def test_counters_lose_no_update(target: dict[str, Any]) -> None:
         assert (await con.execute("GET visits")).rows == [("visits", 8)]
 
 
-async def test_leaving_a_block_before_a_retry_is_an_error(target: dict[str, Any]) -> None:
-    async with kvql.aio.connect(**target) as con:
-        await con.execute("PUT visits 0")
-
-        async def visit() -> int:
-            async for attempt in con.transaction(retries=3):
-                async with attempt as tx:
-                    [(_, visits)] = (await tx.execute("GET visits")).rows
-                    await con.execute("UPDATE visits 10")
-                    await tx.execute("UPDATE visits ?", [visits + 1])
-                    return int(visits + 1)
-            raise AssertionError
-
-        with pytest.warns(RuntimeWarning, match="was not committed"):
-            await visit()
-            await asyncio.sleep(0)  # let the event loop finish the block that was left
-            await asyncio.sleep(0)
-        assert (await con.execute("GET visits")).rows == [("visits", 10)]
-
-
 async def test_after_its_end_a_transaction_refuses_statements(target: dict[str, Any]) -> None:
     async with kvql.aio.connect(**target) as con:
         await con.execute("PUT a 1")

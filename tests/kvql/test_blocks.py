@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
-import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from contextvars import Context
@@ -14,10 +13,9 @@ import pytest
 from kvql_server.frontends.local import single_writer_lock
 
 import kvql
-from kvql.errors import TransactionWarning
 from tests.servers import PASSWORD
 
-pytestmark = pytest.mark.filterwarnings("error::kvql.errors.TransactionWarning", "ignore::kvql.errors.RollbackWarning")
+pytestmark = pytest.mark.filterwarnings("error::kvql.errors.TransactionWarning")
 LOCK = "SELECT key FROM main FOR UPDATE"
 
 
@@ -33,12 +31,13 @@ def never_waits(monkeypatch):
 
 
 @asynccontextmanager
-async def other_task(store, statement="UPSERT undone 1", **options):
+async def other_task(store, *statements, **options):
     """Keep a transaction open in another task, and roll it back at the end."""
 
     async def hold():
         with store.transaction(**options) as con:
-            con.execute(statement)
+            for statement in statements or ["UPSERT undone 1"]:
+                con.execute(statement)
             await asyncio.Event().wait()
 
     task = asyncio.create_task(hold())
@@ -49,17 +48,6 @@ async def other_task(store, statement="UPSERT undone 1", **options):
         task.cancel()
         with suppress(asyncio.CancelledError):
             await task
-
-
-async def count(store, pauses, *, writes_first=False):
-    for attempt in store.transaction(retries=9):
-        with attempt:
-            if writes_first:
-                store.incr("begun")
-            seen = store.get("n", 0)
-            for _ in range(pauses):
-                await asyncio.sleep(0)
-            store["n"] = seen + 1
 
 
 async def put(store, key):
@@ -96,12 +84,44 @@ async def test_more_transactions_than_connections(store, never_waits):
     assert sorted(store.values()) == [0, 2, 4, 6, 8, 10]
 
 
-async def test_a_task_joins_the_holder_of_a_lock_and_warns(store, never_waits):
-    async with other_task(store, LOCK):
-        with pytest.warns(TransactionWarning, match="another task") as caught:
+async def test_a_task_neither_joins_nor_waits_for_the_holder_of_a_lock(store, never_waits):
+    async with other_task(store, "UPSERT undone 1", LOCK):
+        with pytest.raises(kvql.Error, match="another task in this thread"):
             store["a"] = 1
-        assert (store["a"], caught[0].filename) == (1, __file__)
+        assert "undone" not in store
     assert not store
+
+
+async def test_a_write_does_not_join_the_transaction_of_a_task_on_a_borrowed_connection(store):
+    with store.connection() as con:
+        async with other_task(store):
+            for write in (lambda: store.set("a", 1), lambda: con.execute("UPSERT a 1")):
+                with pytest.raises(kvql.Error, match="another task's open transaction"):
+                    write()
+    assert not store
+
+
+async def test_a_helper_thread_cannot_write_but_an_unrelated_one_can(store):
+    with suppress(ZeroDivisionError), store.transaction(), ThreadPoolExecutor(1) as thread:
+        with pytest.raises(kvql.Error, match="could not roll this write back"):
+            await asyncio.to_thread(store.incr, "helper")
+        if store._kvql_backend.target.kind == "folder":  # a store in memory has only one connection
+            assert thread.submit(store.incr, "unrelated").result() == 1
+        raise ZeroDivisionError
+    assert await asyncio.to_thread(store.incr, "helper") == 1
+
+
+def test_a_block_of_a_connection_refuses_a_dict_but_not_a_cache(tmp_path):
+    with kvql.open(tmp_path) as store, kvql.Cache(tmp_path) as cache, kvql.connect(tmp_path) as con:
+        for owner in (con, store):
+            with suppress(ZeroDivisionError), owner.transaction():
+                cache.incr("n")
+                raise ZeroDivisionError
+        with con.transaction(), pytest.raises(kvql.Error, match="could not roll this write back"):
+            store["a"] = 1
+        with store.connection() as own, own.transaction():
+            store["b"] = 1
+        assert (dict(store), cache["n"]) == ({"b": 1}, 2)
 
 
 async def test_an_open_transaction_does_not_wait_for_the_lock_of_a_task(store, never_waits):
@@ -151,17 +171,17 @@ async def test_a_transaction_that_outlives_its_block_fails_as_a_whole(store, out
     assert (caught.value.sqlstate, store) == ("40001", {"kept": 1})
 
 
-def test_a_generator_that_outlives_its_transaction_warns(store):
+def test_a_block_that_a_generator_outlives_fails_as_a_whole(store):
     def steps():
         with store.transaction():
+            store["half"] = 1
             yield
 
-    with store.transaction():
+    with pytest.raises(kvql.Error, match="still open"), store.transaction():
         next(running := steps())
-        store["kept"] = 1
-    with pytest.warns(TransactionWarning, match="not atomic"):
-        running.close()
-    assert store == {"kept": 1}
+    with pytest.raises(kvql.Error, match="still open"):
+        next(running)
+    assert not store
 
 
 async def test_a_block_that_outlives_its_transaction_fails_and_leaves_the_next_one_alone(store):
@@ -180,17 +200,17 @@ async def test_a_block_that_outlives_its_transaction_fails_and_leaves_the_next_o
     assert store == {"next": 1}
 
 
-def test_a_block_outside_a_loop_covers_other_contexts(store):
+def test_a_block_outside_a_loop_refuses_writes_from_other_contexts(store):
     with suppress(ZeroDivisionError), store.transaction():
-        with pytest.warns(TransactionWarning, match="another task"):
+        with pytest.raises(kvql.Error, match="another task"):
             Context().run(store.set, "a", 1)
         raise ZeroDivisionError
     assert not store
 
 
-def test_a_block_covers_the_loop_that_it_runs(store):
+def test_a_block_refuses_writes_from_an_older_loop_that_it_runs(store):
     with asyncio.Runner(loop_factory=asyncio.new_event_loop) as older, suppress(ZeroDivisionError), store.transaction():
-        with pytest.warns(TransactionWarning, match="another task"):
+        with pytest.raises(kvql.Error, match="another task"):
             older.run(put(store, "a"))
         raise ZeroDivisionError
     assert not store
@@ -202,15 +222,11 @@ async def test_on_a_server(server):
         async with other_task(store, "COUNT", read_only=True):
             store["kept"] = 1
         async with other_task(store):
-            with pytest.warns(TransactionWarning, match="another task"):
-                store["undone"] = 2
-        with pytest.warns(TransactionWarning, match="runs only once"), store.transaction(retries=3):
-            store["kept"] += 1
-        assert store.transaction(retries=3).run(lambda _: dict(store)) == {"kept": 2}
-        await asyncio.gather(count(store, 2), count(store, 1), count(store, 3))
-        with pytest.warns(TransactionWarning, match="another task"):
-            await asyncio.gather(*[count(store, 1, writes_first=True) for _ in range(3)])
-        assert store == {"begun": 3, "kept": 2, "n": 6}
+            store["also"] = 2
+        async with other_task(store, LOCK):
+            with pytest.raises(kvql.Error, match="another task in this thread"):
+                store["kept"] = 3
+        assert store.transaction(retries=3).run(lambda _: dict(store)) == {"also": 2, "kept": 1}
 
 
 @pytest.mark.long
@@ -233,23 +249,6 @@ def test_other_blocks_take_no_turn(tmp_path, never_waits, options):
         assert thread.submit(store.incr, "n").result() == 1
 
 
-def test_retries_warn_where_the_turn_cannot_help(tmp_path):
-    with kvql.open(tmp_path) as store, kvql.open(tmp_path) as other:
-        with store.transaction(retries=3), store.transaction(retries=3):
-            store["n"] = 0
-        with (
-            store.transaction(),
-            pytest.warns(TransactionWarning, match="runs only once"),
-            store.transaction(retries=3),
-        ):
-            store["n"] = 1
-        warns = pytest.warns(TransactionWarning, match="runs only once")
-        doubts = pytest.warns(kvql.ResultWarning, match="not part of the open transaction")
-        with doubts, warns, pytest.raises(kvql.Error) as caught, store.transaction(retries=3):
-            store["n"] += other.incr("n")
-        assert (caught.value.sqlstate, store["n"]) == ("40001", 2)
-
-
 @pytest.mark.parametrize("in_thread", [False, True])
 def test_a_block_with_retries_reads_beside_a_lock(tmp_path, monkeypatch, in_thread):
     def read():
@@ -262,22 +261,6 @@ def test_a_block_with_retries_reads_beside_a_lock(tmp_path, monkeypatch, in_thre
         with store.transaction() as con:
             con.execute(LOCK)
             assert (thread.submit(read).result() if in_thread else read()) == 1
-
-
-@pytest.mark.parametrize(("writes", "fails"), [(True, True), (True, False), (False, True)])
-async def test_a_rollback_warns_of_the_write_of_an_older_task(store, writes, fails):
-    async def work():
-        return store.incr("n") if writes else store.get("n")
-
-    older = asyncio.create_task(work())
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.resetwarnings()
-        with suppress(ZeroDivisionError), store.transaction():
-            await older
-            if fails:
-                raise ZeroDivisionError
-    shown = [(one.category, one.filename) for one in caught if issubclass(one.category, TransactionWarning)]
-    assert shown == ([(kvql.RollbackWarning, __file__)] if writes and fails else [])
 
 
 def test_a_block_with_retries_waits_for_a_lock_as_long_as_a_write(tmp_path, monkeypatch):

@@ -362,16 +362,21 @@ def test_a_block_in_a_transaction_is_not_repeated(target: dict[str, Any]) -> Non
     with kvql.connect(**target, autocommit=True) as one, kvql.connect(**target, autocommit=True) as two:
         one.execute("PUT visits 0")
         outer = inner = 0
-        for attempt in one.transaction(retries=3):
-            with attempt:
-                outer += 1
-                for part in one.transaction(retries=3):
-                    with part:
-                        inner += 1
-                        [(_, visits)] = one.execute("GET visits").fetchall()
-                if outer == 1:
-                    two.execute("UPDATE visits 10")
-                one.execute("UPDATE visits ?", [visits + 1])
+
+        def part(_: kvql.Connection) -> Any:
+            nonlocal inner
+            inner += 1
+            return one.get("visits")
+
+        def whole(_: kvql.Connection) -> None:
+            nonlocal outer
+            outer += 1
+            visits = one.transaction(retries=3).run(part)
+            if outer == 1:
+                two.execute("UPDATE visits 10")
+            one.execute("UPDATE visits ?", [visits + 1])
+
+        one.transaction(retries=3).run(whole)
         assert (outer, inner) == (2, 2) and one.execute("GET visits").fetchone() == ("visits", 11)
 
 

@@ -145,12 +145,14 @@ def test_transactions(store: kvql.Store) -> None:
 def test_a_conflict_is_repeated(store: kvql.Store) -> None:
     store["n"], seen = 0, []
     with ThreadPoolExecutor(1) as other:
-        for attempt in store.transaction(retries=1):
-            with attempt:
-                seen.append(store["n"])
-                if len(seen) == 1:
-                    other.submit(store.incr, "n", 10).result()
-                store["n"] = seen[-1] + 1
+
+        def attempt(_):
+            seen.append(store["n"])
+            if len(seen) == 1:
+                other.submit(store.incr, "n", 10).result()
+            store["n"] = seen[-1] + 1
+
+        store.transaction(retries=1).run(attempt)
     assert (seen, store["n"]) == ([0, 10], 11)
 
 

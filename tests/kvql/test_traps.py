@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import sqlite3
-import subprocess
-import sys
 import time
 import traceback
 from contextlib import closing, suppress
@@ -35,70 +32,80 @@ def paid(target):
         return con.get("paid")
 
 
-def fail(con):
-    with suppress(kvql.KeyNotFound):
-        con.execute("GET missing")
+@pytest.mark.parametrize("write", [pay, lambda con: con.executescript("PUT other 1; PUT paid 1")])
+@pytest.mark.parametrize("reads_first", [False, True])
+def test_a_block_or_a_script_commits(target, write, reads_first):
+    with closing(kvql.connect(**target)) as con:
+        if reads_first:
+            con.execute("SHOW NAMESPACES")
+        write(con)
+        assert con.transaction_state == "none"
+    assert paid(target) == 1
 
 
-def lost(reason):
-    return pytest.warns(kvql.TransactionWarning, match=reason)
-
-
-def test_close_warns_at_the_line_of_the_block(target):
-    con = kvql.connect(**target)
-    pay(con)
-    con.execute("SAVEPOINT later")
-    con.execute("ROLLBACK TO later")
-    with lost("closed without a commit") as said:
-        con.close()
-    assert [(one.filename, one.lineno) for one in said] == [(__file__, pay.__code__.co_firstlineno + 2)]
+@pytest.mark.parametrize("write", [pay, lambda con: con.executescript("UPSERT paid 1")])
+@pytest.mark.parametrize("first", ["BEGIN", "UPSERT a 1", "SAVEPOINT s", "SELECT key FROM main FOR UPDATE"])
+def test_in_a_real_transaction_they_do_not(target, write, first):
+    with closing(kvql.connect(**target)) as con:
+        con.executescript("UPSERT a 0")
+        for _ in range(8):  # a repeated statement takes a faster path
+            con.execute(first)
+            write(con)
+            con.rollback()
     assert paid(target) is None
 
 
-@pytest.mark.parametrize("end", ["rollback", "close"])
-def test_a_failed_transaction_warns(target, end):
-    with closing(kvql.connect(**target)) as con:
-        pay(con)
-        fail(con)
-        with lost("rolled back"):
-            getattr(con, end)()
+def test_a_script_that_fails_leaves_nothing():
+    with closing(kvql.connect(":memory:")) as con:
+        with pytest.raises(kvql.IntegrityError):
+            con.executescript("PUT a 1; PUT a 2")
+        assert (con.transaction_state, con.get("a")) == ("none", None)
 
 
-def test_an_exception_around_the_connection_warns():
-    with lost("closed"), suppress(ZeroDivisionError), kvql.connect(":memory:") as con:
+def test_the_block_of_a_connection_decides_about_a_block_after_a_read(tmp_path):
+    with suppress(ZeroDivisionError), kvql.connect(tmp_path) as con:
         pay(con)
         raise ZeroDivisionError
+    assert paid({"target": tmp_path}) is None
 
 
-def test_a_conflict_warns(tmp_path):
-    with kvql.connect(tmp_path) as con, kvql.connect(tmp_path, autocommit=True) as other:
+def test_a_block_still_checks_the_reads_before_it(tmp_path):
+    with closing(kvql.connect(tmp_path)) as con, kvql.connect(tmp_path, autocommit=True) as other:
         con.get("paid")
         other.execute("PUT paid 2")
+        with pytest.raises(kvql.OperationalError, match="run"), con.transaction():
+            con.execute("PUT a 1")
+
+
+def test_a_write_that_changes_nothing_has_no_revision(target):
+    with kvql.connect(**target, autocommit=True) as con:
+        delete = "DELETE FROM main WHERE key = ?"
+        for number in range(8):  # a repeated statement takes a faster path
+            revision = con.execute("UPSERT a ?", [number]).revision
+            with con.transaction():
+                con.get("a")
+            assert con.last_revision == revision
+            assert con.execute(delete, ["missing"]).revision is None
+            con.get("a")
+            with pytest.raises(kvql.Error, match="changed nothing"):
+                assert con.last_revision
+        assert con.executemany(delete, [["a"], ["missing"]]).revision == con.last_revision > revision
+        assert con.executemany(delete, []).revision is None
+        con.execute("PUT a 1")
         with con.transaction():
-            con.executemany("PUT ? ?", [("a", 1)])
-        with lost("COMMIT failed with 40001"), pytest.raises(kvql.OperationalError):
-            con.commit()
+            assert con.execute(delete, ["missing"]).revision is None
+            with pytest.raises(kvql.Error, match="not been committed"):
+                assert con.last_revision
+        with pytest.raises(kvql.Error, match="changed nothing"):
+            assert con.last_revision
+        with pytest.raises(kvql.Error):
+            con.execute("RESTORE REVISION ?", [None])
+        assert con.get("a") == 1
 
 
-def test_a_freed_connection_warns():
-    con = kvql.connect(":memory:")
-    pay(con)
-    with lost("never closed"):
-        del con
-        gc.collect()
-
-
-@pytest.mark.long
-def test_the_exit_warns():
-    program = (
-        "import kvql; c = kvql.connect(':memory:'); c.get('a'); c.transaction().run(lambda c: c.execute('PUT a 1'))"
-    )
-    assert b"TransactionWarning" in subprocess.run([sys.executable, "-c", program], capture_output=True).stderr
-
-
-def test_a_pool_warns_and_keeps_its_connection(target):
+def test_a_pool_rolls_back_and_keeps_its_connection(target):
     with kvql.ConnectionPool(**target, max_size=1) as pool:
-        with pytest.raises(kvql.TransactionWarning, match="pool"), pool.connection() as first:
+        with pytest.raises(ZeroDivisionError), pool.connection() as first:
             pay(first)
             raise ZeroDivisionError
         with pool.connection() as con:
@@ -116,15 +123,6 @@ def test_a_pool_keeps_the_isolation_level_of_its_arguments():
         for _ in range(2):
             with pool.connection() as con:
                 assert (con.autocommit, con.isolation_level) == (True, None)
-
-
-@pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK", "ROLLBACK TO before"])
-def test_an_explicit_end_is_quiet(end):
-    with closing(kvql.connect(":memory:")) as con:
-        con.execute("SAVEPOINT before")
-        pay(con)
-        con.execute(end)
-        assert con.get("paid") == (1 if end == "COMMIT" else None)
 
 
 def test_blocks_without_kept_writes_are_quiet():
@@ -188,12 +186,12 @@ def test_a_row_factory_serves_large_results_and_leaves_the_rest():
 
 
 @pytest.mark.parametrize("name", ["auto_commit", "autocomit", "AutoCommit", "rowfactory", "isolation_levl", "readonly"])
-def test_a_misspelt_setting_warns(name):
+def test_a_misspelt_setting_is_refused(name):
     with kvql.connect(":memory:") as con:
         con.tenant = con.request_id = con.level = 7
-        with pytest.warns(RuntimeWarning, match=f"{name} has no effect") as said:
+        with pytest.raises(AttributeError, match=name):
             setattr(con, name, True)
-        assert (said[0].filename, con.tenant, con.autocommit) == (__file__, 7, False)
+        assert (con.tenant, con.autocommit) == (7, False)
 
 
 @pytest.mark.long

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import inspect
 import subprocess
 import sys
@@ -179,21 +180,31 @@ async def test_the_context_manager_commits_or_rolls_back(target: dict[str, Any])
             call()
 
 
+async def beside(connection: kvql.aio.Connection, statement: str) -> None:
+    """Run a write in a task that the surrounding block didn't start. In the block itself, it is refused."""
+    with pytest.raises(kvql.Error, match="could not roll this write back"):
+        await connection.execute(statement)
+    await asyncio.create_task(connection.execute(statement), context=contextvars.Context())
+
+
 async def test_attempts_are_repeated(auto: kvql.aio.Connection) -> None:
     await auto.execute("PUT visits 0")
     rounds = 0
-    async for attempt in auto.transaction(retries=3):
-        async with attempt as tx:
-            rounds += 1
-            [(_, visits)] = (await tx.execute("GET visits")).rows
-            if rounds == 1:
-                await auto.execute("UPDATE visits 10")
-            await tx.execute("UPDATE visits ?", [visits + 1])
+
+    async def attempt(tx):
+        nonlocal rounds
+        rounds += 1
+        [(_, visits)] = (await tx.execute("GET visits")).rows
+        if rounds == 1:
+            await beside(auto, "UPDATE visits 10")
+        await tx.execute("UPDATE visits ?", [visits + 1])
+
+    await auto.transaction(retries=3).run(attempt)
     assert rounds == 2 and (await auto.execute("GET visits")).rows == [("visits", 11)]
 
     async def in_the_way(tx: kvql.aio.Transaction) -> None:
         await tx.execute("GET visits")
-        await auto.execute("UPDATE visits 20")
+        await beside(auto, "UPDATE visits 20")
         await tx.execute("UPDATE visits 0")
 
     with pytest.raises(kvql.OperationalError) as caught:
@@ -202,7 +213,7 @@ async def test_attempts_are_repeated(auto: kvql.aio.Connection) -> None:
     with pytest.raises(kvql.OperationalError) as caught:
         async with auto.transaction() as tx:
             await in_the_way(tx)
-    assert "async for attempt" in (caught.value.hint or "")
+    assert ".run(" in (caught.value.hint or "")
     with pytest.raises(kvql.Error):
         async with auto.transaction(read_only=True) as tx:
             await tx.execute("PUT a 1")

@@ -21,11 +21,7 @@ def raising(category=kvql.ResultWarning, match=None):
 
 @pytest.mark.parametrize(
     ("notice", "category"),
-    [
-        (Notice("look", "here", errors.SLIP), kvql.SlipWarning),
-        (Notice("look", "here", errors.DOUBT), kvql.ResultWarning),
-        (WarningNotice("look", "here"), kvql.ResultWarning),
-    ],
+    [(Notice("look", "here", errors.DOUBT), kvql.ResultWarning), (WarningNotice("look", "here"), kvql.ResultWarning)],
 )
 def test_a_notice_follows_the_filters(notice, category):
     with raising(category, "look\nHINT: here"):
@@ -62,39 +58,6 @@ def test_pull_puts_back_an_item_that_it_cannot_return():
         with raising(match="different fields"):
             plain.open("main", type=Task).pull("tasks")
         assert plain.pull("tasks") == {"id": 1, "owner": "ann"}
-
-
-def test_a_block_that_cannot_be_retried_leaves_the_outer_block_intact():
-    with kvql.open(":memory:") as store:
-        queue = store.queue("jobs")
-        queue.push("first")
-        job = queue.take()
-        with pytest.raises(ZeroDivisionError), store.transaction():
-            job.done()
-            with raising(kvql.TransactionWarning), store.transaction(retries=1):
-                pass
-            raise ZeroDivisionError
-        job.done()  # the rollback has given the job back to this worker
-        assert queue.count() == 0
-
-
-def test_a_committed_block_is_not_treated_as_rolled_back(tmp_path):
-    undone = []
-    with kvql.open(tmp_path) as outer, kvql.open(tmp_path) as inner, outer.transaction():
-        with raising(match="not part of the open transaction"), inner.transaction() as con:
-            con.execute("PUT a 1")
-            con._on_rollback(lambda: undone.append("a"))
-        assert (inner["a"], undone) == (1, [])
-
-
-async def test_a_committed_block_is_not_treated_as_rolled_back_with_asyncio(tmp_path):
-    undone = []
-    async with kvql.aio.open(tmp_path) as outer, kvql.aio.open(tmp_path) as inner, outer.transaction():
-        with raising(match="not part of the open transaction"):
-            async with inner.transaction() as con:
-                await con.execute("PUT a 1")
-                con._on_rollback(lambda: undone.append("a"))
-        assert (await inner["a"], undone) == (1, [])
 
 
 @pytest.mark.long

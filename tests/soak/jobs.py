@@ -28,13 +28,15 @@ for job in store.queue("mail", lease=2):
             os._exit(1)
         if job.value % 10 == 0 and job.tries == 1:
             raise ValueError("not yet")
-        for attempt in store.transaction(retries=20):
-            with attempt:
-                store.incr(f"ran:{job.value}")
-                if job.value % 200 == 7 and job.tries == 1:
-                    job.done()
-                    os._exit(1)
+
+        def attempt(_):
+            store.incr(f"ran:{job.value}")
+            if job.value % 200 == 7 and job.tries == 1:
                 job.done()
+                os._exit(1)
+            job.done()
+
+        store.transaction(retries=20).run(attempt)
 """
 
 

@@ -17,6 +17,7 @@ from typing import Any, Final, Generic, Literal, NoReturn, Self, TypeVar, cast, 
 from kvql import errors
 from kvql._async.connection import AsyncConnection
 from kvql._async.cursor import AsyncCursor
+from kvql.client.open_blocks import outside_blocks
 from kvql.client.rows import Row
 from kvql.mapping.async_backend import AsyncBackend
 from kvql.mapping.async_pairs import _fetch, catch_up  # sync: from kvql.mapping.pairs import _fetch, catch_up
@@ -110,7 +111,7 @@ class AsyncQueue(Generic[V]):
         return f"<queue {self.name!r} of {self._table.store!r}>"
 
     async def _open(self) -> Self:
-        await self._table.backend.run(self._create, writes=False)  # it is no write that deserves a warning
+        await self._table.backend.run(self._create, writes=False)  # this isn't one of the program's writes
         return self
 
     async def _create(self, connection: AsyncConnection, timeout: float | None = None) -> None:
@@ -129,7 +130,8 @@ class AsyncQueue(Generic[V]):
         else:
             self._found(connection)
             return
-        await connection.execute(f"CREATE QUEUE IF NOT EXISTS {self._table.quoted_name}", timeout=timeout)
+        with outside_blocks():
+            await connection.execute(f"CREATE QUEUE IF NOT EXISTS {self._table.quoted_name}", timeout=timeout)
         self._found(connection)
 
     def _found(self, connection: AsyncConnection) -> None:
@@ -491,7 +493,8 @@ class AsyncJob(Generic[V]):
                 self._lease = Lease(length)
                 self._lease.extend_at_once()
                 return
-            await self._table.backend.run(self._change, _EXTEND, (length,))
+            with outside_blocks():
+                await self._table.backend.run(self._change, _EXTEND, (length,))
             self._lease = Lease(length)
         finally:
             self._keep()

@@ -18,6 +18,7 @@ from typing import Any, Final, Generic, Literal, NoReturn, Self, TypeVar, cast, 
 from kvql import errors
 from kvql._sync.connection import Connection
 from kvql._sync.cursor import Cursor
+from kvql.client.open_blocks import outside_blocks
 from kvql.client.rows import Row
 from kvql.mapping.backend import Backend
 from kvql.mapping.cancellation import Cancellation
@@ -111,7 +112,7 @@ class Queue(Generic[V]):
         return f"<queue {self.name!r} of {self._table.store!r}>"
 
     def _open(self) -> Self:
-        self._table.backend.run(self._create, writes=False)  # it is no write that deserves a warning
+        self._table.backend.run(self._create, writes=False)  # this isn't one of the program's writes
         return self
 
     def _create(self, connection: Connection, timeout: float | None = None) -> None:
@@ -130,7 +131,8 @@ class Queue(Generic[V]):
         else:
             self._found(connection)
             return
-        connection.execute(f"CREATE QUEUE IF NOT EXISTS {self._table.quoted_name}", timeout=timeout)
+        with outside_blocks():
+            connection.execute(f"CREATE QUEUE IF NOT EXISTS {self._table.quoted_name}", timeout=timeout)
         self._found(connection)
 
     def _found(self, connection: Connection) -> None:
@@ -488,7 +490,8 @@ class Job(Generic[V]):
                 self._lease = Lease(length)
                 self._lease.extend_at_once()
                 return
-            self._table.backend.run(self._change, _EXTEND, (length,))
+            with outside_blocks():
+                self._table.backend.run(self._change, _EXTEND, (length,))
             self._lease = Lease(length)
         finally:
             self._keep()

@@ -4,7 +4,6 @@ import asyncio
 import gc
 import pickle
 import queue
-import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -148,11 +147,13 @@ def test_threads_sell_no_more_than_the_stock(orders):
     stock["seats"] = Stock(10)
 
     def buy(number):
-        for attempt in orders.transaction(retries=200):
-            with attempt:
-                if left := stock["seats"].left:
-                    stock["seats"] = Stock(left - 1)
-                    orders[str(number)] = 1
+
+        def attempt(_):
+            if left := stock["seats"].left:
+                stock["seats"] = Stock(left - 1)
+                orders[str(number)] = 1
+
+        orders.transaction(retries=200).run(attempt)
 
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(buy, range(20)))
@@ -183,7 +184,7 @@ def test_a_cache_and_a_replica_open_plain_stores(place):
 
 
 @on_shared_stores
-def test_writing_through_a_separately_opened_dict_warns(orders, place, tmp_path):
+def test_writing_through_a_separately_opened_dict_is_refused(orders, place, tmp_path):
     def write_with_sql(block):
         with block as con:
             con.execute("UPSERT a 1")
@@ -194,19 +195,17 @@ def test_writing_through_a_separately_opened_dict_warns(orders, place, tmp_path)
             lambda: stock.set("a", 1),
             lambda: stock.open("third").set("a", 1),
             lambda: mail.push(1),
-            lambda: cache.set("a", 1),
             lambda: write_with_sql(stock.connection()),
             lambda: write_with_sql(stock.transaction()),
         ]
         for write in writes:
-            with orders.transaction(), pytest.warns(kvql.ResultWarning, match=r"store\.open") as caught:
+            with orders.transaction(), pytest.raises(kvql.Error, match=r"store\.open"):
                 write()
-            assert len(caught) == 1
             write()
         with orders.transaction(read_only=True):
             stock["a"] = 2
         with orders.transaction(), kvql.open(tmp_path / "other") as other, kvql.open(**place, namespace="new"):
-            other["a"] = stock["a"]
+            cache["a"] = other["a"] = stock["a"]
             assert cache.memoize(name="absolute")(lambda x: abs(x))(-1) == 1
             assert stock.queue("new_queue").count() == 0
 
@@ -235,14 +234,17 @@ def test_asyncio(place):
 
 
 @on_shared_stores
-def test_asyncio_warns_of_a_separately_opened_dict(place):
+def test_asyncio_refuses_a_separately_opened_dict(place):
     async def main():
         async with kvql.aio.open(**place) as first, kvql.aio.open(**place, namespace="second") as second:
             async with first.transaction():
                 await second.get("a")
-                with warnings.catch_warnings(record=True, action="always") as caught:
+                with pytest.raises(kvql.Error, match="could not roll this write back"):
                     await second.set("a", 1)
-            await second.set("a", 2)
-            assert [one.category for one in caught] == [kvql.ResultWarning]
+                async with second.connection() as con:
+                    with pytest.raises(kvql.Error, match="could not roll this write back"):
+                        await con.execute("UPSERT a 1")
+                assert await second.queue("new_queue").count() == 0
+            assert await second.add("a", 2)
 
     asyncio.run(main())

@@ -48,9 +48,7 @@ def read() -> None:
     kvql.usage(kvql.parse("SELECT a"))
     assert_type(price("tea"), int)
     del cache[price.cache_key("tea")]
-    for attempt in counts.transaction(retries=3):
-        with attempt:
-            counts["a"] += 1
+    assert_type(counts.transaction(retries=3).run(lambda _: counts["a"]), int)
 
 
 async def read_later() -> Order:

@@ -159,11 +159,13 @@ class Bank:
         if ttl_ms:
             self.state.expiring = before.expiring | {f"t:{n}": ends}
         self.states.append(self.state)
-        for attempt in self._con.transaction(retries=100):
-            with attempt:
-                self._con.executemany("UPSERT ? ?", changes.items())
-                if ttl_ms:
-                    self._con.execute(f"UPSERT ? 1 TTL {ttl_ms}ms", [f"t:{n}"])
+
+        def attempt(_):
+            self._con.executemany("UPSERT ? ?", changes.items())
+            if ttl_ms:
+                self._con.execute(f"UPSERT ? 1 TTL {ttl_ms}ms", [f"t:{n}"])
+
+        self._con.transaction(retries=100).run(attempt)
         ends[1] = time.monotonic() + ttl_ms / 1000
 
     def change_rights(self) -> None:

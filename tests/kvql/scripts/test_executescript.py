@@ -122,7 +122,7 @@ def test_source_stays_inside_the_folder(tmp_path: Path, name: str) -> None:
 
 
 def test_a_dump_is_a_part_of_the_transaction(con: kvql.Connection) -> None:
-    con.autocommit = False
+    con.execute("BEGIN")
     con.executescript(DUMP)
     assert con.execute('SELECT id, name, 1 AS "One" FROM "People"').fetchall() == [(1, "Ann", 1), (2, None, 1)]
     con.rollback()
@@ -222,12 +222,7 @@ def test_the_cursor_has_the_complete_last_result(tmp_path: Path, last: str, is_s
 
 @pytest.mark.parametrize(
     ("category", "statement"),
-    [
-        (Warning, "UPDATE main SET value = 0 WHERE value > 5"),
-        (kvql.ResultWarning, "DELETE FROM main WHERE value > 5"),
-        (kvql.SlipWarning, "SELECT key WHERE key LIKE 'd*'"),
-        (Warning, "SELECT key WHERE key LIKE 'd*'"),
-    ],
+    [(Warning, "UPDATE main SET value = 0 WHERE value > 5"), (kvql.ResultWarning, "DELETE FROM main WHERE value > 5")],
 )
 def test_nothing_runs_after_a_warning_that_is_raised(con: kvql.Connection, category: Any, statement: str) -> None:
     con.execute('PUT n 1, s text, doc {"a": 1}')
@@ -306,8 +301,8 @@ def test_a_batch_opens_a_transaction(con: kvql.Connection) -> None:
     with pytest.raises(kvql.ProgrammingError):
         con.executescript(LONG + "PUT a :missing; PUT b 1")
     assert con.transaction_state == "none"
-    con.executescript(LONG + "PUT a 1; PUT b 1; COMMIT; PUT c 1; PUT d 1; PUT e 1;")
-    con.rollback()
+    with pytest.raises(kvql.IntegrityError):
+        con.executescript(LONG + "PUT a 1; PUT b 1; COMMIT; PUT c 1; PUT d 1; PUT a 1; PUT e 1;")
     assert con.execute("SHOW KEYS").fetchall() == [("a",), ("b",)]
 
 

@@ -194,13 +194,16 @@ def test_a_transaction_with_retries_waits_for_a_server_that_restarts(
         con.execute("PUT n 0")
         rounds = 0
         restart()
-        for attempt in con.transaction(retries=1):
-            with attempt:
-                con.execute("UPDATE n (value + 1)")
-                rounds += 1
-                if rounds == 1:
-                    restart()
-                con.get("n")  # if COMMIT were the first to notice the loss, its outcome would be unknown
+
+        def attempt(_):
+            nonlocal rounds
+            con.execute("UPDATE n (value + 1)")
+            rounds += 1
+            if rounds == 1:
+                restart()
+            con.get("n")  # if COMMIT were the first to notice the loss, its outcome would be unknown
+
+        con.transaction(retries=1).run(attempt)
         assert rounds == 2 and con.get("n") == 1
         monkeypatch.setattr(repeats, "RETURN_S", 0.3)
         faulty.down()

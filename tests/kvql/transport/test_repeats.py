@@ -334,9 +334,7 @@ def test_transactions_of_threads_are_repeated_on_conflict(server: Server) -> Non
         try:
             with server.connect("shop") as con:
                 for _ in range(5):
-                    for attempt in con.transaction(retries=50):
-                        with attempt:
-                            visit(con)
+                    con.transaction(retries=50).run(visit)
                     con.transaction(retries=50).run(visit)
         except BaseException as e:  # noqa: BLE001 - the test checks it
             failures.append(e)

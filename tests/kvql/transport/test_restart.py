@@ -64,9 +64,7 @@ def test_threads(server: Server, target: dict[str, Any]) -> None:
                 con.autocommit = True
                 con.execute("UPDATE n (value + 1)")
                 assert con.execute("SELECT * FROM main WHERE value >= 0").fetchall()
-                for attempt in con.transaction(retries=100):
-                    with attempt:
-                        con.execute("UPDATE m ?", [con.get("m") + 1])
+                con.transaction(retries=100).run(lambda con: con.execute("UPDATE m ?", [con.get("m") + 1]))
             time.sleep(0.01 * number)
         return rounds
 

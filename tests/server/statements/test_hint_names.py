@@ -10,7 +10,7 @@ from kvql import ast
 from kvql.language.names import exact, in_quotes, sql_name, sql_table
 from tests.fuzz.statements import grammar
 
-pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning", "ignore::kvql.SlipWarning")
+pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 
 # Tables can't have quotes in their names, and users can't have white space. Only JSON fields can have line breaks.
 TABLES = ["Order Items", "shop TO bob -- x", "where", "My Shop.Order Items", "My Shop.csv"]

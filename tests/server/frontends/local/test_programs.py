@@ -246,13 +246,15 @@ def test_a_repeated_transaction_cannot_lose_again(program: Program, monkeypatch:
     monkeypatch.setattr(writers, "WAIT_S", 0)
     one, other, refused = program(), program(), []
     one.execute("PUT n 0")
-    for attempt in one.transaction(retries=1):
-        with attempt:
-            one.execute("UPDATE n (value + 1)")
-            try:
-                other.execute("UPDATE n (value + 10)")
-            except kvql.OperationalError as e:
-                refused.append(e.sqlstate)
+
+    def attempt(_):
+        one.execute("UPDATE n (value + 1)")
+        try:
+            other.execute("UPDATE n (value + 10)")
+        except kvql.OperationalError as e:
+            refused.append(e.sqlstate)
+
+    one.transaction(retries=1).run(attempt)
     other.execute("UPDATE n (value + 100)")
     assert (refused, one.get("n")) == (["55P03"], 111)
 

@@ -298,9 +298,7 @@ def test_a_loop_over_a_whole_page(con: kvql.Connection) -> None:
 
 
 def test_a_slip_never_fails(con: kvql.Connection, capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.warns(kvql.SlipWarning) as caught:
-        [notice] = con.execute("SHOW KEYS LIKE 'a*'").notices
-    assert not issubclass(caught[0].category, kvql.ResultWarning)
+    [notice] = con.execute("SHOW KEYS LIKE 'a*'").notices
     assert notice.severity == "NOTICE"
     assert main([":memory:", "--strict", "-c", "PUT a 1; SHOW KEYS LIKE 'a*'; COUNT LIKE '*'"]) == 0
     assert capsys.readouterr().err.count("is not a wildcard") == 2

@@ -120,7 +120,7 @@ def commit_and_compare(con):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore::kvql.ResultWarning", "ignore::kvql.SlipWarning")
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 @pytest.mark.parametrize("engine", ENGINES)
 def test_the_diff_before_the_commit_equals_the_diff_after_it(engine, server_of, tmp_path):
     chance = random.Random(1)

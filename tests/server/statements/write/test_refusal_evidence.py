@@ -120,8 +120,8 @@ def test_a_likely_typo_is_still_refused(con: kvql.Connection, statement: str) ->
 
 
 def test_removing_a_field_from_a_named_pair_can_be_repeated(con: kvql.Connection) -> None:
-    with pytest.warns(kvql.SlipWarning, match="did you mean user"):
-        con.execute("UPDATE main REMOVE users WHERE key = 'a'")
+    [notice] = con.execute("UPDATE main REMOVE users WHERE key = 'a'").notices
+    assert "did you mean user" in f"{notice.message} {notice.hint}"
     assert con.execute("SELECT value.user FROM main").fetchall() == [(1,)]
 
 
