@@ -336,7 +336,6 @@ def connect(
     read_only: bool = False,
     sync: str = "always",
     limits: Mapping[str, Any] | None = None,
-    declared_types: bool = False,
     isolation: str = "serializable",
     application_name: str | None = None,
     comment: str | None = None,
@@ -371,7 +370,7 @@ def connect(
                 timeout=timeout,
                 limits=all_limits,
             )
-        shared = Shared(transport, folder, declared_types=declared_types)
+        shared = Shared(transport, folder)
         shared.reads_committed = reads_committed
         connection = Connection(shared, transport.namespace, autocommit=autocommit)
         connection._guarded = frozenset([object()])

@@ -66,7 +66,6 @@ def connect(
     read_only: bool = False,
     sync: str = "always",
     limits: Mapping[str, Any] | None = None,
-    declared_types: bool = False,
     isolation: str = "serializable",
     isolation_level: str | None = "",
     application_name: str | None = None,
@@ -97,9 +96,6 @@ def connect(
     - ``sync``: when commits are flushed to disk in embedded mode. ``always`` flushes before each commit returns, and
       ``interval`` flushes once a second. ``checkpoint`` is the fastest, but locks other processes out of the folder.
     - ``limits``: resource limits for embedded mode, such as ``{"memory_bytes": "1GB", "statement_timeout_s": 30}``.
-    - ``declared_types``: return DATE columns as ``date`` objects, including inside arrays, and export them as
-      ``2026-01-05``. By default, a date is returned as midnight UTC. With this option, COPY also omits the ``key``
-      column of a table that has a primary key.
     - ``isolation``: with ``read committed``, each statement in a transaction sees the latest commits, and writers wait
       for each other instead of getting a serialization error (40001). MongoDB stores are always ``serializable``.
     - ``application_name``: the name that SHOW HISTORY VERBOSE shows for each commit. It defaults to the
@@ -123,7 +119,6 @@ def connect(
         read_only=read_only,
         sync=sync,
         limits=limits,
-        declared_types=declared_types,
         isolation=isolation,
         application_name=application_name,
         comment=comment,

@@ -110,7 +110,7 @@ class Result(Struct):
     ``revision`` is the number of the newest commit that the statement made or read. ``namespace`` is set by USE.
     ``changes`` counts the changed pairs in each table, cascades included. ``committed`` is the revision of the last
     commit that the statement made, or 0. ``of_tables`` means that USE or a write in SQL form concerned only tables,
-    so that its pairs are rows.
+    so that its pairs are rows. ``last_id`` is the integer primary key of the last row that an INSERT wrote.
 
     For several statements in one message, ``completed`` and ``failed`` count them, and ``errors`` contains their
     errors. ``revisions`` are the numbers of the commits that they made, in order, if these are known.
@@ -129,3 +129,4 @@ class Result(Struct):
     changes: Changes = ()
     committed: int = 0
     of_tables: bool = False
+    last_id: int | None = None

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from kvql.scripts.programs import Script
 
 Description = tuple[tuple[str, "Type | None", None, None, None, None, None], ...]
+_MAY_BE_DATES: Final = (Type.TIMESTAMP, Type.JSON, None)
 
 
 class AsyncCursor:
@@ -33,7 +34,11 @@ class AsyncCursor:
     the first 25 rows of a cursor as a table, without consuming them.
     """
 
-    lastrowid: Final = None
+    # with slots, assigning to a misspelt attribute raises AttributeError
+    __slots__ = (
+        "__weakref__", "_before", "_changes", "_closed", "_count", "_index", "_result", "_rows", "_statement",
+        "_stream", "_warned", "arraysize", "connection", "row_factory",
+    )  # fmt: skip
 
     def __init__(self, connection: AsyncConnection) -> None:
         self.connection = connection
@@ -103,6 +108,14 @@ class AsyncCursor:
         writes that were sent in one batch.
         """
         return self._changes if self._result is None else self._result.changes
+
+    @property
+    def lastrowid(self) -> int | None:
+        """The primary key of the last row that an INSERT wrote, if the table's primary key is a single integer.
+
+        It is None after other statements, after ``executemany``, and if the INSERT wrote no row.
+        """
+        return None if self._result is None else self._result.last_id
 
     @property
     def rownumber(self) -> int | None:
@@ -187,11 +200,14 @@ class AsyncCursor:
             warn(result.notices)
 
     def _converted(self, rows: list[Row]) -> list[Row]:
-        if not self.connection._client.declared_types:
-            return as_python(rows)
-        from kvql.values.dates import as_dates
+        rows = as_python(rows)
+        columns = (self._result and self._result.columns) or ()
+        for column in columns:
+            if type(column) is not ResultColumn and column.type in _MAY_BE_DATES and column.declared.startswith("date"):
+                from kvql.values.dates import as_dates
 
-        return list(as_dates([column.declared for column in self.columns or ()], as_python(rows)))
+                return list(as_dates([column.declared for column in columns], rows))
+        return rows
 
     async def executemany(
         self, statement: str | ast.Statement, rows: Iterable[Given], *, timeout: float | None = None
@@ -350,7 +366,7 @@ class AsyncCursor:
     async def df(self, *, coerce_float: bool = True) -> Any:
         """Return the remaining rows as a ``pandas.DataFrame``.
 
-        Decimals become floats, as in ``pandas.read_sql``. Pass ``coerce_float=False`` to keep all their digits. An
+        A column of decimals becomes floats, unless that would lose digits or you pass ``coerce_float=False``. An
         integer column that contains NULL gets the ``Int64`` type.
         """
         from kvql.client import frames

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import timedelta
 from decimal import Decimal
 from functools import partial
+from types import CellType
 from typing import TYPE_CHECKING, Any
 
 from kvql import errors
 from kvql.cache import results
 from kvql.cache.keys import CallKeys
-from kvql.cache.naming import Identity, Rule
-from kvql.cache.texts import Shape, Shows
-from kvql.cache.traits import may_have_data
+from kvql.cache.naming import Identity, Rule, named, refuse_unknown_objects
+from kvql.cache.texts import Shape, Shows, digest
+from kvql.cache.traits import Traits
 from kvql.mapping.coding import Coding, Outdated
 from kvql.mapping.store import Store
 from kvql.mapping.values import MISSING, unchanged
@@ -41,6 +41,7 @@ class Function:
         coding: Coding,
         ttl: timedelta | None,
         wait_s: float,
+        cells: list[tuple[CellType, object]],
     ) -> None:
         self._attach(cache)
         self.keys = keys
@@ -54,6 +55,9 @@ class Function:
         self.is_checked = False
         self.quick_calls = 0
         self._identity = identity
+        self._cells = cells
+        self._changes: dict[int, str] = {}
+        """A digest of the new value of each captured variable that has been reassigned."""
         self._may_be_first = identity.rule is Rule.FIRST_HAS_NO_SUFFIX
         self._subjects: set[str] = set()
         self._has_own_type = coding.encoding != cache._value_encoding
@@ -82,10 +86,30 @@ class Function:
             or self._is_first(identity.record, identity.text, may_ask)
         )
         shows: Shows = self._shows if may_ask else partial(self._shows, may_ask=False)
-        key = self.keys.of(args, kwargs, shows, "" if is_first else identity.suffix)
+        suffix = "" if is_first else identity.suffix
+        key = self.keys.of(args, kwargs, shows, suffix + self._reassigned() if self._cells else suffix)
         if self.keys.doubt:
             self.warn("arguments", self.keys.doubt)
         return key
+
+    def _reassigned(self) -> str:
+        """Return a suffix for the captured variables that have changed since the function was decorated."""
+        for position, (cell, original) in enumerate(self._cells):
+            try:
+                value = cell.cell_contents
+            except ValueError:  # it still isn't assigned
+                continue
+            if value is not original:
+                # as at decoration, later changes inside the value, such as to a list of calls, aren't followed
+                self._changes[position] = self._text_of_captured(value)
+                self._cells[position] = cell, value
+        return f"+{digest(repr(sorted(self._changes.items())))[:24]}" if self._changes else ""
+
+    def _text_of_captured(self, value: object) -> str:
+        traits = Traits(lambda: value, cache=self.cache)
+        if not self.keys.is_chosen:
+            refuse_unknown_objects(traits.unknown, self.keys.name)
+        return named("", traits, self.coding, None).version
 
     def cache_key(self, /, *args: Any, **kwargs: Any) -> str:
         """Return the key of a call."""
@@ -106,7 +130,7 @@ class Function:
                 self._is_first(identity.record, identity.text, may_ask=True)
 
     def _shows(self, shape: Shape, may_ask: bool = True) -> bool:
-        if self._identity.rule is Rule.NONE or (shape.is_made_up and not self.keys.is_fixed):
+        if self._identity.rule is Rule.NONE or shape.is_made_up:
             return True
         scope = self._identity.record if self._may_be_first else "named functions"
         return not self._is_first(f"class:{shape.name} in {scope}", f"[{shape.text}]", may_ask)
@@ -149,21 +173,11 @@ class Function:
     # ── warnings ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     def check(self) -> None:
-        """Warn if another function may have stored results under the same keys, or this one under other keys."""
+        """Warn if this function's earlier results are stored under other keys, so that they can't be used."""
         identity = self._identity
         records = self.home.records
         name = self.keys.name
-        is_named = identity.rule is Rule.CHANGE_WARNS
-        if is_named and records.replace(identity.record, identity.text) != identity.text:
-            message = (
-                f"the name {name} was last used with different code, captured data or encoders, "
-                "and those results are still cached"
-            )
-            self.warn("identity", f"{message}; if they are no longer valid, pass a new name=")
-        elif unknown := identity.unknown or self._assigned_later():
-            message = f"memoize cannot tell whether the {unknown} that {name} uses is the same in other runs"
-            self.warn("identity", f"{message}; pass a name= that identifies everything the results depend on")
-        elif self._may_be_first and records.has_unshared_results(identity.record, f"{name}("):
+        if self._may_be_first and records.has_unshared_results(identity.record, f"{name}("):
             message = f"memoize cannot record the code of {name}, so other users' results and invalidations don't apply"
             self.warn("identity", f"{message}; pass name=, or ask for the READ privilege on {records.table}")
         elif identity.capture is not None and records.is_new_capture(identity.capture):
@@ -171,14 +185,6 @@ class Function:
             remedy = "if the results don't depend on it, as with a rate limiter's clock, pass name= to memoize"
             self.warn("capture", f"{message}, so the results of that run aren't used; {remedy}")
         self.is_checked = True
-
-    def _assigned_later(self) -> str:
-        """Return the class of a captured value that did not exist yet when the function was decorated."""
-        for cell in self._identity.unassigned:
-            with suppress(ValueError):  # it still does not exist
-                if not inspect.isfunction(cell.cell_contents) and may_have_data(cell.cell_contents):
-                    return type(cell.cell_contents).__name__
-        return ""
 
     def warn(self, subject: str, message: str) -> None:
         """Keep a warning for ``emit``, once for each subject."""

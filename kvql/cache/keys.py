@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from typing import Any, Final
 
 from kvql.cache.texts import NoText, Shows, digest, listed, printable, text_of
@@ -29,7 +28,7 @@ class SpeltKey(str):
 
 
 class CallKeys:
-    """Makes the keys for the calls of one function. With ``is_fixed``, all spellings share a key, with a doubt."""
+    """Makes the keys for the calls of one function."""
 
     def __init__(
         self,
@@ -37,15 +36,16 @@ class CallKeys:
         name: str,
         ignored: frozenset[str],
         choose: Callable[..., object] | None = None,
-        *,
-        is_fixed: bool = False,
+        version: str = "",
     ) -> None:
         self.name = printable(name)
-        self.is_fixed = is_fixed
+        self._version = version
+        """For a function with ``name=``, the digest of its code. Like a spelling, it goes below the usual key."""
         self.doubt = ""
-        """The reason why different calls may have got one key, or equal calls two."""
+        """The reason why equal calls may have got different keys."""
         self._ignored = ignored
         self._choose = choose
+        self.is_chosen = choose is not None
         try:
             self._signature = inspect.signature(function)
         except ValueError:  # some built-in functions
@@ -71,7 +71,13 @@ class CallKeys:
         key = f"{self.name}({arguments})"
         if len(key) > LENGTH_MAX:
             key = f"{key[: LENGTH_MAX // 2]}#{digest(key)}"
-        return self._spelt(key + suffix, args, kwargs) if self._has_spellings else key + suffix
+        if not (self._has_spellings or self._version):
+            return key + suffix
+        spelling = self._spelling(args, kwargs) if self._has_spellings else []
+        below = digest(self._version + repr(spelling))[:24] if spelling else self._version
+        spelt = SpeltKey(f"{key}{suffix}{SPELLING}{below}" if below else key + suffix)
+        spelt.usual = key + suffix
+        return spelt
 
     def _by_position(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> list[Any] | None:
         """Bind a valid call of a plain function, much faster than ``inspect``. Return None for other calls."""
@@ -115,15 +121,6 @@ class CallKeys:
         remedy = f"{_CHOOSE}, or ignore=[{name!r}] if the result does not depend on it"
         raise TypeError(f"argument {name} of {self.name} cannot be part of a key: {reason}; {remedy}")
 
-    def _spelt(self, usual: str, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> str:
-        spelling = self._spelling(args, kwargs)
-        if spelling and self.is_fixed:
-            self._doubt("two calls with the same values are equivalent")
-            return usual
-        key = SpeltKey(f"{usual}{SPELLING}{digest(repr(spelling))[:24]}" if spelling else usual)
-        key.usual = usual
-        return key
-
     def _spelling(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> list[object]:
         """Return what binding loses. That is nothing for a call that passes all arguments, by position if it can."""
         try:
@@ -134,14 +131,16 @@ class CallKeys:
         passed = self._positional[: len(args)]
         left = [one for one in parameters if one.name not in passed]
         is_full = all(one.kind in _STARRED or (one.kind is one.KEYWORD_ONLY and one.name in kwargs) for one in left)
-        spelling: list[object] = [] if is_full else [len(args), sorted(kwargs)]
+        spelling: list[object] = [] if is_full else [len(args), list(kwargs)]
         # if the next position is free, the decorator may put an argument in front, and so move all others
         if left and left[0].kind <= inspect.Parameter.VAR_POSITIONAL and left[0].name not in kwargs:
             for name, value in zip(passed, args, strict=False):
                 if name in self._ignored and name not in ("self", "cls"):
                     self._doubt(f"the argument in the position of {name} may be ignored")
-                    with suppress(NoText, RecursionError):
+                    try:
                         spelling.append((name, text_of(value, lambda _: True)))
+                    except (NoText, RecursionError):
+                        raise TypeError(self.doubt) from None
         return spelling
 
     def _doubt(self, question: str) -> None:

@@ -58,19 +58,25 @@ class Namespace:
         self.is_damaged = False
         """True from a failed attempt to open a damaged store until an attempt succeeds."""
         self._has_reported_damage = False
-        self.was_created = False
-        """True if ``open`` found the namespace absent, and created it."""
+        self.may_create = True
+        """False while opening a namespace that the application's other data may be meant for."""
 
     def open(self, max_bytes: int | None) -> None:
         """Create the namespace if it is absent. Without ``max_bytes``, an existing one keeps its limit."""
         self.max_bytes = max_bytes or self.max_bytes
         limit = literal(self.max_bytes)
         settings = self._settings()
+        if not (settings or self.may_create):
+            raise errors.error(
+                errors.INVALID,
+                f"cannot create namespace {self._plain_name} from the URL as a cache, because any other data that the "
+                "application stores there could be evicted",
+                hint=f'pass {SEPARATE_NAMESPACE}, or namespace="{self._plain_name}" if it is only meant for the cache',
+            )
         if not settings:
             kind = "TABLE" if "_" in self._plain_name else "NAMESPACE"  # only the name of a table may contain `_`
             options = f"keys = 'text', values = 'any', evict = TRUE, max_value_bytes = {LARGE_VALUE_BYTES_MAX}"
             run(self._backend, f"CREATE {kind} IF NOT EXISTS {self._name} WITH ({options}, max_bytes = {limit})")
-            self.was_created = True
             settings = self._settings()
         if "evict" not in settings:
             example = "" if self._plain_name in ("cache", "django") else f", such as {SEPARATE_NAMESPACE}"

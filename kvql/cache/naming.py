@@ -5,15 +5,15 @@ This module tells the functions of one process apart. Between processes, ``recor
 
 from __future__ import annotations
 
+import inspect
 import os
 import weakref
 from collections.abc import Callable, Hashable
 from enum import Enum, auto
-from types import CellType
 from typing import Any, Final, NamedTuple
 
 from kvql.cache.texts import digest
-from kvql.cache.traits import Traits, exact_text
+from kvql.cache.traits import Traits
 from kvql.mapping.coding import PICKLE, Coding
 from kvql.mapping.values import unchanged
 
@@ -27,7 +27,6 @@ class Rule(Enum):
 
     NONE = auto()
     FIRST_HAS_NO_SUFFIX = auto()
-    CHANGE_WARNS = auto()
 
 
 class Capture(NamedTuple):
@@ -44,10 +43,9 @@ class Identity(NamedTuple):
     rule: Rule = Rule.NONE
     record: str = ""
     text: str = ""
-    unknown: str = ""
-    """The class of a captured object that may differ in another process."""
-    unassigned: tuple[CellType, ...] = ()
     capture: Capture | None = None
+    version: str = ""
+    """For a function with ``name=``, a digest of its code and captured data."""
 
 
 class FunctionNames:
@@ -86,15 +84,14 @@ class FunctionNames:
     ) -> Identity:
         """Return the identity of a function without ``name=``."""
         name = self.of(function, traits)
-        text = digest(repr([traits.identity(), *_options(coding, key)]))[:24]
+        text = digest(repr([traits.identity(), *_options(coding, key), *_unknown_parts(traits)]))[:24]
         if name != traits.name():
             return Identity(name, f"~{text}")
         # the first release of the cache had neither of these options, so there are no keys to keep
         rule = Rule.NONE if coding.encoding or key is not None else Rule.FIRST_HAS_NO_SUFFIX
-        unknown = type(traits.unknown[0]).__name__ if traits.unknown else ""
         record = f"function:{traits.family()}"
         capture = self._capture(traits, _options(coding, key))
-        return Identity(name, f"~{text}", rule, record, text, unknown, tuple(traits.unassigned), capture)
+        return Identity(name, f"~{text}", rule, record, text, capture)
 
     def _capture(self, traits: Traits, options: list[str]) -> Capture | None:
         """Describe only the first closure of a definition. The later ones of the same run differ on purpose."""
@@ -111,15 +108,27 @@ def named(name: str, traits: Traits, coding: Coding, key: Callable[..., object] 
     suffix = ""
     if coding.encoding:
         suffix = f"~{PICKLE}" if coding.encoding == PICKLE else f"~{digest(coding.encoding)[:24]}"
-    parts: list[object] = [traits.codes, _options(coding, None)]
-    if key is None:  # otherwise the user has said which data counts
-        attributes = [value for one in traits.unknown for value in list(getattr(one, "__dict__", {}).values())]
-        # a decorator's clock differs in every run, which is the very reason to pass a name
-        constants = [one for one in traits.constants if one not in traits.clocks]
-        data = [one for one in traits.data if one not in traits.clocks]
-        parts += [constants, data, [exact_text(one) for one in attributes if isinstance(one, Hashable)]]
-    record = f"name:{digest(name + suffix)[:24]}"  # a name may contain personal data, and a record outlives PURGE
-    return Identity(name, suffix, Rule.CHANGE_WARNS, record, digest(repr(parts))[:24])
+    # a decorator's clock differs in every run, which is the very reason to pass a name
+    captured = [one for one in (*traits.constants, *traits.data) if one not in traits.clocks]
+    parts = [traits.codes, traits.builtins, _options(coding, key), captured, _unknown_parts(traits)]
+    return Identity(name, suffix, version=digest(repr(parts))[:24])
+
+
+def refuse_unknown_objects(objects: list[object], name: str) -> None:
+    """Raise ``TypeError`` if a function without ``key=`` uses an object that memoize can't compare."""
+    for value in objects:
+        if not inspect.isclass(value):
+            raise TypeError(
+                f"memoize cannot tell which {type(value).__name__} the function {name} uses, so another one's results "
+                "could be returned; pass a key= function whose result identifies the object and the arguments"
+            )
+
+
+def _unknown_parts(traits: Traits) -> list[object]:
+    """Return what sets the unknown objects apart. A class that was defined in a function is unique to this run."""
+    if any(map(inspect.isclass, traits.unknown)):
+        return [os.urandom(16).hex()]
+    return list(traits.attributes())
 
 
 def _options(coding: Coding, key: Callable[..., object] | None) -> list[str]:

@@ -30,7 +30,7 @@ _CAPTURES_KEPT: Final = 15
 """A program may alternate between a few settings, and then still finds its results."""
 _LOST: Final = "lost"
 _LAST_KEPT: Final = timedelta(days=90)
-"""A program may make up a ``name=`` for each user, and these records only serve a warning."""
+"""The records of captured data only serve a warning."""
 
 
 class Records:
@@ -67,17 +67,6 @@ class Records:
     def has_unshared_results(self, name: str, prefix: str) -> bool:
         """Return whether a function has results under the short keys, which this user can't use without the record."""
         return self._is_refused and self.known.get(name) == _LOST and self._has_key(prefix, is_suffixed=False)
-
-    def replace(self, name: str, text: str) -> str:
-        """Give a name the meaning ``text``, and return its last one."""
-        last = self.known.get(name)
-        if last != text and not self._backend.holds_connection:  # a warning is not worth a conflict
-            last = self._run(partial(self._read, name)) or last
-            if last != text:
-                self._run(partial(self._set, name, text))
-            self._make_room()
-            self.known[name] = text
-        return last or text
 
     def is_new_capture(self, capture: Capture) -> bool:
         """Record the data that a function has captured. Return whether the same code has only run with other data."""

@@ -14,8 +14,8 @@ from kvql.cache.claims import Claims
 from kvql.cache.function import Function
 from kvql.cache.keys import SPELLING, CallKeys, SpeltKey
 from kvql.cache.memoizing import Decorator, wrap
-from kvql.cache.namespace import SEPARATE_NAMESPACE, Namespace
-from kvql.cache.naming import FunctionNames, named
+from kvql.cache.namespace import Namespace
+from kvql.cache.naming import FunctionNames, named, refuse_unknown_objects
 from kvql.cache.quick_claims import QuickClaims
 from kvql.cache.statements import if_present
 from kvql.cache.traits import Traits
@@ -24,14 +24,12 @@ from kvql.cache.wrappers import has_true_signature
 from kvql.client.opening import options_of
 from kvql.client.rows import Row
 from kvql.dbapi import Attempts, Connection
-from kvql.language.names import in_quotes
 from kvql.mapping.backend import Backend
 from kvql.mapping.coding import PICKLE, Coding, Holder, Place, coding_for
 from kvql.mapping.options import CacheOptions, no_effect, refuse_unused
 from kvql.mapping.store import Store
 from kvql.mapping.values import Coder, K, V, duration, pattern_of
 from kvql.pool import ConnectionPool
-from kvql.support.warning import emit
 from kvql.transport.target import MEMORY, parse_target
 from kvql.values.sizes import parse_size
 
@@ -43,11 +41,14 @@ class Cache(Store[V, K]):
 
     ``max_bytes`` is a number, or a string such as ``"100MB"``. If you omit it, a new cache gets 1 GiB and an existing
     cache keeps its limit. The namespace defaults to the one in the URL, or else to ``cache``. If it already exists, it
-    must have ``evict = TRUE`` (22023). The other arguments are the same as for ``kvql.open``, except that a cache can't
+    must have ``evict = TRUE`` (22023). Because the application may use the same URL, the URL's namespace is only
+    created if its name contains ``cache``, or if you also pass it as ``namespace``. The other
+    arguments are the same as for ``kvql.open``, except that a cache can't
     have a replica.
     """
 
     _first_page_rows = 8  # each value may have 16 MiB
+    _may_create = True
 
     @overload
     def __init__(
@@ -116,6 +117,7 @@ class Cache(Store[V, K]):
         refuse_unused(parse_target(target), options)
         url_namespace = None if namespace else parse_target(target).namespace
         namespace = namespace or url_namespace or "cache"
+        self._may_create = not url_namespace or "cache" in url_namespace.lower()
         if os.fspath(target) == MEMORY:
             options.setdefault("max_size", 1)
         with options_of("kvql.Cache", options):
@@ -131,8 +133,6 @@ class Cache(Store[V, K]):
                 decoder=decoder,
                 floats=floats,
             )
-            if url_namespace and self._home.was_created:
-                _warn_of_takeover(url_namespace)
         except BaseException:
             pool.close()
             raise
@@ -160,7 +160,9 @@ class Cache(Store[V, K]):
 
     def _create_namespace(self) -> None:
         self._kvql_adapt_to((), Holder.CACHE)
+        self._home.may_create = self._may_create
         self._home.open_unless_damaged(self._max_bytes)
+        self._home.may_create = True  # it is a cache, so it can be created again if it is lost
 
     # ── the dict: it raises the error of a lost cache, and creates the cache again for the next operation ─────────
 
@@ -194,10 +196,13 @@ class Cache(Store[V, K]):
 
     def _remove_pair(self, key: K, returned: str, condition: str = "") -> list[Row]:
         rows = super()._remove_pair(key, returned, condition)
+        delete = f"DELETE FROM {self._name} WHERE key"
         if isinstance(key, SpeltKey):
-            delete = f"DELETE FROM {self._name} WHERE key"
             rows += self._value_rows(f"{delete} = ? RETURNING {returned}", [key.usual])
             rows += self._value_rows(f"{delete} LIKE ? RETURNING {returned}", [pattern_of(key.usual + SPELLING)])
+        elif isinstance(key, str) and "(" in key:  # another application may have spelt out the key of a call
+            versions = pattern_of(key + SPELLING).removesuffix("%") + "_" * 24
+            rows += self._value_rows(f"{delete} LIKE ? RETURNING {returned}", [versions])
         return rows[:1]
 
     # ── the cache ─────────────────────────────────────────────────────────────────────────────────────────────────
@@ -228,15 +233,18 @@ class Cache(Store[V, K]):
         """Return a decorator that caches the results of a function or coroutine function for ``ttl`` seconds.
 
         **Arguments** can be plain data, times, paths, enums, dataclasses, pydantic models and NumPy arrays. ``1``,
-        ``1.0`` and ``True`` count as different arguments, but the order of a dict is ignored. Two models differ if only
-        one of them has set a field explicitly. Any other type raises ``TypeError``. To avoid this, list the parameter
-        in ``ignore``, or pass a ``key`` function that takes the same arguments and returns something that identifies
-        the call. The decorated function's ``cache_key`` method returns the key for a call.
+        ``1.0`` and ``True`` count as different arguments, and so do dicts in different orders. Two models differ if
+        only one of them has set a field explicitly. Any other type raises ``TypeError``. To avoid this, list the
+        parameter in ``ignore``, or pass a ``key`` function that takes the same arguments and returns something that
+        identifies the call. The decorated function's ``cache_key`` method returns the key for a call.
 
-        **The function** is identified by its module or script, its name, its code, and any plain data that it had
-        captured when it was decorated. Globals and their code aren't included, and other captured objects cause a
-        warning. So does captured data that differs from the previous run of the same code. Pass ``name`` to use a fixed
-        name instead, for example so that another application can delete results.
+        **The function** is identified by its module or script, its name, its code, and the plain data that it has
+        captured. Globals and their code aren't included, nor are later changes inside a captured list or dict. If the
+        function is bound to another kind of object, or has captured one, you must pass a ``key`` function that covers
+        that object (``TypeError``). You get a warning if captured data differs from the previous run of the same code.
+
+        Pass ``name`` to start the keys with a fixed name, so that another application can remove results with
+        ``delete``. The code and the captured data still count, except for the current time in a decorator.
 
         **Results** that are too large, or that would come back as a different type, are returned without being cached,
         and you get a warning. For your own classes, pass ``type`` as you would to ``kvql.open``, or create the cache
@@ -277,9 +285,11 @@ class Cache(Store[V, K]):
             has_defaults_in_keys = key is None and has_true_signature(function)
             bound = inspect.unwrap(getattr(function, "__func__", function)) if has_defaults_in_keys else None
             traits = Traits(function, bound, self)
+            if key is None:
+                refuse_unknown_objects(traits.unknown, name or traits.plain_name)
             identity = named(name, traits, coding, key) if name else self._names.identify(function, traits, coding, key)
-            keys = CallKeys(function, identity.name, ignored, key, is_fixed=bool(name) and not coding.encoding)
-            return wrap(function, Function(self, identity, keys, coding, period, wait_s))
+            keys = CallKeys(function, identity.name, ignored, key, identity.version)
+            return wrap(function, Function(self, identity, keys, coding, period, wait_s, traits.cells))
 
         return decorate
 
@@ -317,15 +327,3 @@ def _checked_size(max_bytes: int | str | None) -> int | None:
         hint = 'pass a positive integer, or a string such as "100MB"'
         raise errors.error(errors.INVALID, f"invalid max_bytes={max_bytes!r}", hint=hint)
     return limit
-
-
-def _warn_of_takeover(namespace: str) -> None:
-    """Warn that the URL's namespace is now a cache, because applications often use one URL for all their data."""
-    if "cache" in namespace.lower():
-        return
-    message = f"namespace {namespace} (from the URL) is now a cache, so anything stored in it can be evicted"
-    hint = (
-        f'if you intended this, pass namespace="{namespace}"; otherwise, pass {SEPARATE_NAMESPACE}, '
-        f"and stop the eviction with: ALTER NAMESPACE {in_quotes(namespace)} SET (evict = FALSE)"
-    )
-    emit(errors.ResultWarning(f"{message}\nHINT: {hint}"))

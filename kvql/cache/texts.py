@@ -73,7 +73,8 @@ def text_of(value: Any, shows: Shows = None, with_models: bool = False) -> str:
         pairs = [
             f"{text_of(key, shows, with_models)}: {text_of(item, shows, with_models)}" for key, item in value.items()
         ]
-        return "{" + ", ".join(sorted(pairs)) + "}"
+        # The order counts. Older releases sorted the pairs and used braces, so their results must not be found.
+        return f"dict({', '.join(pairs)})" if len(pairs) > 1 else "{" + "".join(pairs) + "}"
     if kind is set or kind is frozenset:
         return f"{kind.__name__}({', '.join(sorted([text_of(item, shows, with_models) for item in value]))})"
     name = _class_name(kind)

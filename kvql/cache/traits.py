@@ -14,7 +14,7 @@ import os
 import re
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from contextlib import suppress
 from datetime import datetime
 from types import CellType, CodeType, FunctionType
@@ -22,6 +22,7 @@ from typing import Any, Final
 
 from kvql.cache.texts import NoText, Shape, digest, text_of
 from kvql.cache.wrappers import LRU_CACHE, is_memoized
+from kvql.mapping.values import MISSING
 
 _SCRIPTS: Final = ("__main__", "__mp_main__")
 _WITHOUT_DATA: Final = frozenset({"_thread", "threading", "asyncio.locks", "logging"})
@@ -46,6 +47,10 @@ class Traits:
         self.unknown: list[object] = []
         """Those of them that the identity does not cover."""
         self.unassigned: list[CellType] = []
+        self.cells: list[tuple[CellType, object]] = []
+        """The captured variables that other code can reassign, each with its present value or ``MISSING``."""
+        self.builtins: list[str] = []
+        """The names of the callables that have no code in Python."""
         self._texts: list[str] = []
         self._sources: list[str] = []
         """The same, without the constants."""
@@ -70,6 +75,11 @@ class Traits:
     def identity(self) -> str:
         return digest(repr((self.codes, self.data)))
 
+    def attributes(self) -> list[str | None]:
+        """Return the texts of the unknown objects' immutable attributes, such as a client's host."""
+        values = [value for one in self.unknown for value in list(getattr(one, "__dict__", {}).values())]
+        return [exact_text(value) for value in values if isinstance(value, Hashable)]
+
     def matches(self, other: Traits) -> bool:
         return self._bodies == other._bodies and list(map(id, self.objects)) == list(map(id, other.objects))
 
@@ -85,6 +95,7 @@ class Traits:
         if not isinstance(function, FunctionType):
             if not (inspect.isroutine(function) or inspect.isclass(function) or type(function) is LRU_CACHE):
                 self._add_data(function)
+            self.builtins.append(_plain_name(function))
             function = inspect.unwrap(function)
         if isinstance(function, FunctionType) and function not in self._seen:
             self._seen.append(function)
@@ -132,6 +143,7 @@ class Traits:
                 if variable != code.co_name:
                     self.objects.append(cell)
                     self.unassigned.append(cell)
+                    self.cells.append((cell, MISSING))
                 continue
             if hasattr(function, "__wrapped__") and _has_current_time(value):
                 self._add_clock(value)
@@ -139,6 +151,7 @@ class Traits:
                 self.objects.append(cell)
                 self._add_data(value)
             elif variable != code.co_name:
+                self.cells.append((cell, value))
                 self._add_value(value)
             elif not is_memoized(value):  # otherwise it is the last round of a loop that defines this function
                 self._add_data(value)

@@ -146,7 +146,6 @@ class _Bridge(Session):
         self._client, self._loop = client, loop
         self.is_cancelled = False
         self.namespace, self.tells_expiry, self.exports = client.namespace, False, False
-        self.declared_types = client.declared_types
         self.dialect = client.dialect
         self._call_id = new_call_id()
 

@@ -79,6 +79,12 @@ def _dtype(column: ResultColumn, values: list[Any], coerce_float: bool) -> str |
         return "Int64" if has_null else "int64"
     if classes == {bool}:
         return "boolean" if has_null else "bool"
-    if classes == {float} or (coerce_float and classes and classes <= {int, float, Decimal}):
+    if classes == {float} or (coerce_float and classes and classes <= {int, float, Decimal} and _fit_floats(values)):
         return "float64"
     return None if len(classes) == 1 else "object"
+
+
+def _fit_floats(numbers: list[Any]) -> bool:
+    """Return whether each number can be recovered from its float."""
+    exact = [Decimal(number) for number in numbers if number is not None and type(number) is not float]
+    return all(number.is_nan() or Decimal(repr(float(number))) == number for number in exact)

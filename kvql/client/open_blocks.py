@@ -54,6 +54,8 @@ def check_write(guarded: Places, connections: Iterable[object]) -> None:
     for block, connection in surrounding:
         if guarded.isdisjoint(connection._places) or block.process_id != os.getpid():
             continue
+        if connection.transaction_state == "none":  # the program has ended the transaction itself
+            continue
         if not any(vars(own) is vars(connection) for own in connections):  # aliases share their attributes
             raise errors.error(
                 errors.ACTIVE_TRANSACTION,

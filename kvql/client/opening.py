@@ -30,7 +30,6 @@ class ConnectOptions(TypedDict, total=False):
     sync: str
     limits: Mapping[str, Any] | None
     max_value_bytes: int | str | None
-    declared_types: bool
     isolation: str
     application_name: str | None
     comment: str | None
@@ -53,7 +52,6 @@ def connect(
     read_only: bool = False,
     sync: str = "always",
     limits: Mapping[str, Any] | None = None,
-    declared_types: bool = False,
     isolation: str = "serializable",
     application_name: str | None = None,
     comment: str | None = None,
@@ -81,7 +79,6 @@ def connect(
             limits=all_limits,
         )
     client.files = folder
-    client.declared_types = declared_types
     client.reads_committed = reads_committed
     try:
         client.claims = claims

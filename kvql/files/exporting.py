@@ -149,7 +149,7 @@ class _Export:
                 self._header, self._left_out = header.write(reading.show(host.session, name, self._description))
         self.has_rows = statement.query is not None or bool(self._description.fields)
         fields = self._description.fields.items()
-        has_dates = host.session.declared_types and form != formats.KVQL
+        has_dates = form != formats.KVQL
         self._dates = [name for name, kind in fields if has_dates and kind.split(" ")[0] in (dates.DATE, dates.DATES)]
 
     def write(self, path: str, destination: Destination) -> None:
@@ -195,9 +195,8 @@ class _Export:
 
     @property
     def _omits_key(self) -> bool:
-        session = self._host.session
         has_key = any(text.startswith("PRIMARY KEY") for text in self._description.constraints.values())
-        return has_key and self._statement.is_copy and (session.declared_types or not session.dialect.copies_keys)
+        return has_key and self._statement.is_copy
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -250,8 +249,7 @@ class _Export:
             if (error := bare.refusal([column.name for column in columns], "the bare option")) is not None:
                 raise error
             rows: Iterable[tuple[Any, ...]] = chain.from_iterable(self._pages(result.rows))
-            if self._host.session.declared_types:
-                rows = dates.as_texts([column.declared for column in columns], rows)
+            rows = dates.as_texts([column.declared for column in columns], rows)
             yield (row[-1] for row in rows)
 
     @contextmanager
@@ -371,11 +369,10 @@ class _Export:
             self._write_result(path, (result.columns or ())[: len(names)], rows)
 
     def _write_result(self, path: str, columns: Sequence[ResultColumn], rows: Iterator[tuple[Any, ...]]) -> None:
-        declared_types = self._host.session.declared_types
         positions = [at for at, column in enumerate(columns) if column.declared in ("json", "jsonb")]
         if positions:
             rows = map(partial(self._respelt_cells, positions), rows)
-        self.notices += results.write(path, self._form, self._options, columns, rows, declared_types=declared_types)
+        self.notices += results.write(path, self._form, self._options, columns, rows)
 
     def _write_script(self, pages: Iterator[list[tuple[Any, ...]]], file: TextIO) -> None:
         from kvql.files.writers.script import pair

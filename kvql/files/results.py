@@ -25,20 +25,9 @@ BINARY: Final = (formats.PARQUET, formats.XLSX)
 UNESCAPED: Final = "IMPORT removes the apostrophe; to export without it, add WITH (escape_formulas = false)"
 
 
-def write(
-    path: str,
-    form: str,
-    chosen: Options,
-    columns: Sequence[ResultColumn],
-    rows: Iterable[Row],
-    *,
-    declared_types: bool = False,
-) -> list[Notice]:
-    """Write rows in any format but kvql, and return the notices about them.
-
-    With ``declared_types``, the formats of text have dates without their midnights. The others always have.
-    """
-    notices = _write(path, form, chosen, columns, rows, declared_types)
+def write(path: str, form: str, chosen: Options, columns: Sequence[ResultColumn], rows: Iterable[Row]) -> list[Notice]:
+    """Write rows in any format but kvql, and return the notices about them."""
+    notices = _write(path, form, chosen, columns, rows)
     binary = [column.name for column in columns if column.type is Type.BYTES]
     if binary and form != formats.PARQUET:
         message = (
@@ -50,9 +39,7 @@ def write(
     return notices
 
 
-def _write(
-    path: str, form: str, chosen: Options, columns: Sequence[ResultColumn], rows: Iterable[Row], declared_types: bool
-) -> list[Notice]:
+def _write(path: str, form: str, chosen: Options, columns: Sequence[ResultColumn], rows: Iterable[Row]) -> list[Notice]:
     names = [column.name for column in columns]
     declared = [column.declared for column in columns]
     if form == formats.XLSX:
@@ -66,8 +53,7 @@ def _write(
         from kvql.files.writers import parquet
 
         return parquet.write(path, list(_different(names)), columns, rows)
-    if declared_types:
-        rows = dates.as_texts(declared, rows)
+    rows = dates.as_texts(declared, rows)
     with text_file(path) as file:
         if form not in DIALECTS:
             objects.write(names, rows, file.write, lines=form == formats.JSONL)

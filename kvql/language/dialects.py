@@ -132,8 +132,6 @@ class Dialect:
     """DROP COLUMN also drops an index that has the column only after INCLUDE."""
     prints_standard_sql: bool = False
     """A printed definition avoids KVQL's own syntax where it can, because PostgreSQL itself may read it."""
-    copies_keys: bool = True
-    """``COPY table TO`` writes the key of each pair, even if the table has a primary key."""
     prefers_catalog: bool = False
     """The reserved tables of the catalog, and its statistics, hide namespaces with their names."""
     lists_needed_columns: bool = False
@@ -216,7 +214,6 @@ class _Postgres(Dialect):
     retypes_sequence_limits = True
     drops_including_indexes = True
     prints_standard_sql = True
-    copies_keys = False
     prefers_catalog = True
     lists_needed_columns = True
     has_row_security_setting = True

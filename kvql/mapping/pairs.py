@@ -8,9 +8,8 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from datetime import timedelta
+from datetime import datetime, timedelta
 from decimal import Decimal
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast, overload
 
 from kvql import ast, errors
@@ -33,15 +32,16 @@ from kvql.mapping.values import (
     check_condition,
     check_limit,
     check_order,
+    check_plain,
     checked_key,
     checked_prefix,
     duration,
     increment,
     is_number,
     pattern_of,
+    refuse_numeric_key,
     unchanged,
     waiting_time,
-    warn_of_numeric_key,
     with_floats,
 )
 from kvql.node import found
@@ -67,11 +67,12 @@ _REMOVALS: Final = ("DELETE", "EXPIRE")
 _ADD: Final = "INSERT ({0}, {1}) VALUES (?, ?) ON CONFLICT DO NOTHING RETURNING {2}"
 _ADD_WITH_TTL: Final = "INSERT ({0}, {1}, key.ttl) VALUES (?, ?, ?) ON CONFLICT DO NOTHING RETURNING {0}"
 _IS_COLLECTION: Final = "(key.type IN ('LIST', 'SET', 'ZSET', 'HASH', 'STREAM'))"
-_INCR: Final = (
-    "INSERT (key, value, key.ttl) VALUES (?, ?, ?) "
+_ON_INCR_CONFLICT: Final = (
     "ON CONFLICT DO UPDATE SET value = coalesce(value, 0) + EXCLUDED.value "
     "WHERE value IS NULL OR typeof(value) IN ('INTEGER', 'DECIMAL', 'FLOAT') RETURNING value"
 )
+_INCR: Final = f"INSERT (key, value) VALUES (?, ?) {_ON_INCR_CONFLICT}"
+_INCR_WITH_TTL: Final = f"INSERT (key, value, key.ttl) VALUES (?, ?, ?) {_ON_INCR_CONFLICT}"
 
 
 class Pairs(ABC, OfTypes[V, K]):
@@ -90,8 +91,8 @@ class Pairs(ABC, OfTypes[V, K]):
     __was_plain = False
     """Whether the namespace had no columns when the dict was opened. Only a store in this process tells."""
     _first_page_rows = PAGE_ROWS
-    __may_have_collections: bool | None = None
-    """It is False for a view, which has no ``key.type``, and None until ``pop`` needs to know."""
+    __has_metadata: bool | None = None
+    """It is False for a view, which has no ``key.type``, and None until an operation needs to know."""
     __key_column = "key"
     __value_column = "value"
     """How statements name the key and the value of a pair. A table can have its own columns with these names."""
@@ -203,6 +204,21 @@ class Pairs(ABC, OfTypes[V, K]):
                 return summary
             raise
 
+    def __encoded(self, key: str, value: Any) -> Any:
+        """Return the parameter that stores a value under a key. Refuse a value that would lose something."""
+        if type(value) is dict and "collection" in value and resembles_summary(value):
+            raise errors.error(
+                errors.WRONG_OBJECT,
+                f"the value for {shorten(key)} is only the summary of a collection, without its members",
+                hint="to copy the members, use INSERT INTO MEMBERS OF or `kvql copy`; to store it anyway, use UPSERT",
+            )
+        if self._encode is unchanged:
+            check_plain(value, unchanged, self._decode)
+            return value
+        if self._value_encoding in ("", PICKLE):
+            return self._encode(value)
+        return cast("Callable[[Any, str], Any]", self._encode)(value, key)
+
     @property
     def __pair_columns(self) -> str:
         return f"{self.__key_column}, {self.__value_column}"
@@ -265,11 +281,10 @@ class Pairs(ABC, OfTypes[V, K]):
         Without ``ttl``, the pair gets the namespace's ``default_ttl``, or never expires if there isn't one.
         """
         text = self._stored_key(key)
-        _check_value(text, value, self._encode)
         if ttl is None:
-            self._call(self.__write, "UPSERT ? ?", [text, self._encode(value)])
+            self._call(self.__write, "UPSERT ? ?", [text, self.__encoded(text, value)])
         else:
-            self._call(self.__write, "UPSERT ? ? TTL ?", [text, self._encode(value), duration(ttl)])
+            self._call(self.__write, "UPSERT ? ? TTL ?", [text, self.__encoded(text, value), duration(ttl)])
 
     def __write(self, connection: Connection, statement: str, parameters: list[Any]) -> None:
         """Do the same as ``_fetch_own`` for a statement that returns no rows, and therefore needs no cursor."""
@@ -283,7 +298,8 @@ class Pairs(ABC, OfTypes[V, K]):
 
     def add(self, key: K, value: V, ttl: float | timedelta | None = None) -> bool:
         """Store a pair unless the key exists, and return whether it was stored. Only one caller can get True."""
-        pair = [self._stored_key(key), self._encode(value)]
+        text = self._stored_key(key)
+        pair = [text, self.__encoded(text, value)]
         if ttl is None:  # a NULL would override the default_ttl of the namespace
             return bool(self._rows(_ADD.format(self.__key_column, self.__value_column, self.__key_column), pair))
         return bool(self._rows(_ADD_WITH_TTL.format(self.__key_column, self.__value_column), [*pair, duration(ttl)]))
@@ -310,14 +326,17 @@ class Pairs(ABC, OfTypes[V, K]):
     def incr(self, key: K, by: float | Decimal = 1, ttl: float | timedelta | None = None) -> Any:
         """Atomically add ``by`` to a number, and return the new value.
 
-        A new key starts at 0, and ``ttl`` applies only to a new key. The namespace's ``default_ttl`` applies only if
-        the store converts its values, for example with ``type`` or ``pickle``.
+        A new key starts at 0, and ``ttl`` applies only to a new key. It defaults to the namespace's ``default_ttl``.
         """
         if not is_number(by):
             raise TypeError(f"by must be a number, not {type(by).__name__}")
         if self._encode is not unchanged or self._has_decoder:
             return self._kvql_atomically(lambda _: self._incr_decoded(key, by, ttl))
-        if rows := self._rows(_INCR, [self._stored_key(key), by, duration(ttl)]):
+        if ttl is None:  # a NULL would override the default_ttl of the namespace
+            rows = self._rows(_INCR, [self._stored_key(key), by])
+        else:
+            rows = self._rows(_INCR_WITH_TTL, [self._stored_key(key), by, duration(ttl)])
+        if rows:
             return rows[0][0]
         raise _not_a_number(self._stored_key(key))
 
@@ -373,11 +392,14 @@ class Pairs(ABC, OfTypes[V, K]):
         is_removed = self._rows(f"DELETE {source} AND key.revision = ? RETURNING key", [text, revision])
         return [value] if is_removed else []
 
+    def __knows_metadata(self) -> bool:
+        if self.__has_metadata is None:
+            self.__has_metadata = self.__was_plain or self._call(_has_metadata, self._name, writes=False)
+        return self.__has_metadata
+
     def _take(self, key: K) -> list[V]:
         text = self._stored_key(key)
-        if self.__may_have_collections is None:
-            self.__may_have_collections = self.__was_plain or self._call(_has_metadata, self._name, writes=False)
-        condition = f" AND NOT {_IS_COLLECTION}" if self.__may_have_collections else ""
+        condition = f" AND NOT {_IS_COLLECTION}" if self.__knows_metadata() else ""
         rows = self._remove_pair(key, self.__value_column, condition)
         find_collection = f"SELECT 1 FROM {self._name} WHERE {self.__key_column} = ? AND {_IS_COLLECTION}"
         if condition and not rows and self._rows(find_collection, [text], writes=False):
@@ -403,7 +425,7 @@ class Pairs(ABC, OfTypes[V, K]):
         text = self._stored_key(key)
         # not ``_stored``: a replica may have a key that no longer exists
         while (stored := self._call(_exactly, self._read, text, writes=False)) is MISSING:
-            if rows := self._value_rows(insert, [text, self._encode(default)]):
+            if rows := self._value_rows(insert, [text, self.__encoded(text, default)]):
                 return self._value_for(text, rows[0][0])
         return self._value_for(text, stored)
 
@@ -411,7 +433,8 @@ class Pairs(ABC, OfTypes[V, K]):
 
     def push(self, key: K, *values: V) -> None:
         """Atomically append values to the list ``key``, creating the list if necessary."""
-        parameters = [self._stored_key(key), *map(self._encode, values)]
+        text = self._stored_key(key)
+        parameters = [text, *[self.__encoded(text, value) for value in values]]
         if values:
             self._rows(f"PUSH ? {', '.join('?' * len(values))}", parameters)
 
@@ -502,7 +525,7 @@ class Pairs(ABC, OfTypes[V, K]):
         if not isinstance(condition, str):
             raise TypeError(f"condition must be str, not {type(condition).__name__}")
         if (compared := check_condition(condition)) and self.__key_column == "key":
-            warn_of_numeric_key(compared, parameters)
+            refuse_numeric_key(compared, parameters)
         check_limit(limit)
         if self._value_encoding not in ("", PICKLE):
             parameters = load("kvql.mapping.typed").as_in_fields(parameters)
@@ -542,7 +565,7 @@ class Pairs(ABC, OfTypes[V, K]):
         statement = f"SELECT {columns} WHERE {condition} ORDER BY {order}\n, {self.__key_column}"
         if limit is not None:
             statement += f" LIMIT {min(limit, INTEGER_MAX)}"
-        rows = self._call(_fetch_sorted, statement, parameters, bool(self._value_encoding), writes=False)
+        rows = self._call(self.__fetch_found, statement, parameters, True, writes=False)
         for row in rows:  # noqa: RUF100, UP028 - the version for tasks cannot use ``yield from``
             yield row
 
@@ -571,28 +594,56 @@ class Pairs(ABC, OfTypes[V, K]):
         return key.startswith(prefix) if isinstance(key, str) else not prefix
 
     def _scan(self, columns: str, condition: str, parameters: Given, total: int | None = None) -> Iterator[Row]:
-        """Read a page at a time, so that a slow loop holds no connection and meets no statement timeout."""
-        after = ""  # the first page has no parameter of ours, which could take the place of a forgotten one
+        """Read a page at a time, so that a slow loop holds no connection and meets no statement timeout.
+
+        Later pages leave out the keys that were added after the first page was read.
+        """
+        later = ""  # the first page has no parameter of ours, which could take the place of a forgotten one
         given = parameters
+        began_at = None
+        known_keys = None
         limit = min(self._first_page_rows, PAGE_ROWS)
         left = INTEGER_MAX if total is None else total
         while left:
             limit = min(limit, left)
-            left -= limit
-            statement = f"SELECT {columns} WHERE {condition}{after} ORDER BY {self.__key_column} LIMIT {limit}"
-            rows = self._call(_fetch, statement, given, bool(self._value_encoding), writes=False)
-            for row in rows:  # noqa: RUF100, UP028 - the version for tasks cannot use ``yield from``
-                yield row
-            if len(rows) < limit:
+            statement = f"SELECT {columns} WHERE {condition}{later} ORDER BY {self.__key_column} LIMIT {limit}"
+            rows = self._call(self.__fetch_found, statement, given, False, writes=False)
+            is_last = len(rows) < limit
+            if not (later or is_last or limit == left):
+                began_at = self._call(_dividing_time, writes=False) if self.__knows_metadata() else None
+                if began_at is None:
+                    keys = self._rows(f"SELECT {self.__key_column} WHERE {condition}", parameters, writes=False)
+                    known_keys = {row[0] for row in (*rows, *keys)}
+            for row in rows:
+                if known_keys is None or row[0] in known_keys:
+                    left -= 1
+                    yield row
+            if is_last:
                 return
             size = sum([length_of(row[-1]) for row in rows])
             limit = min(1 + limit * _PAGE_BYTES // (size + 1), 4 * limit, PAGE_ROWS)
-            if isinstance(parameters, Mapping):
-                given = {**parameters, "kvql_last_key": rows[-1][0]}
-                after = f" AND {self.__key_column} > :kvql_last_key"
-            else:
-                given = [*(parameters or ()), rows[-1][0]]
-                after = f" AND {self.__key_column} > ?{len(given)}"
+            given, name = _with_parameter(parameters, "kvql_last_key", rows[-1][0])
+            later = f" AND {self.__key_column} > {name}"
+            if began_at is not None:
+                given, name = _with_parameter(given, "kvql_began_at", began_at)
+                later += f" AND key.created_at <= {name}"
+
+    def __fetch_found(self, connection: Connection, statement: str, parameters: Given, is_sorted: bool) -> list[Row]:
+        """Run a query of ``find``. Refuse it if it needs a field that only the class has, with its default."""
+        cursor = (_JsonCursor if self._value_encoding else Cursor)(connection).execute(statement, parameters)
+        cursor.row_factory = None
+        rows = cursor.fetchall()
+        if cursor.notices and (converter := self._kvql_coding_for(None).converter) is not None:
+            for notice in cursor.notices:
+                if notice.reason == Reason.ABSENT_FIELD and converter.has_default(notice.subject or ""):
+                    raise errors.error(
+                        errors.UNKNOWN_COLUMN,
+                        f"find() cannot see the default of {notice.subject}, because no stored value has this field",
+                        hint="store the default by reading and saving each object, or with an UPDATE",
+                    )
+        if is_sorted or (self._value_encoding and not rows):
+            _warn_of_absent_fields(cursor.notices)
+        return rows
 
     def update(self, other: Any = (), /, **more: V) -> None:
         """Store many pairs, committing up to 1,000 at a time.
@@ -601,7 +652,7 @@ class Pairs(ABC, OfTypes[V, K]):
         """
         from kvql._sync.upserts import upsert_all
 
-        if "ttl" in more and not (type(other) is tuple and not other):  # update(ttl=1) can only mean a key
+        if "ttl" in more:
             raise TypeError(
                 "update() does not accept a time to live; to let pairs expire, call set(key, value, ttl=…) for each "
                 'one, and to store a key called "ttl", put it in the mapping'
@@ -610,9 +661,7 @@ class Pairs(ABC, OfTypes[V, K]):
             other = [item for item in other._items()]  # noqa: RUF100, C416 - a call of list cannot await
         pairs = dict(other).items() if hasattr(other, "keys") else other
         given = {self._stored_key(key): value for key, value in [*pairs, *more.items()]}
-        for key, value in given.items():
-            _check_value(key, value, self._encode)
-        rows = [(key, self._encode(value)) for key, value in given.items()]
+        rows = [(key, self.__encoded(key, value)) for key, value in given.items()]
         try:
             self._call(upsert_all, rows)
         except errors.Error as e:
@@ -660,9 +709,10 @@ class Pairs(ABC, OfTypes[V, K]):
     ) -> int:
         """Undo a whole commit, including its changes to other namespaces. Return the number of pairs restored.
 
-        To undo every commit that matches a condition, pass ``where`` instead of a revision, as in
-        ``undo(where="same_call(?)", parameters=[revision])``, which undoes all the commits of one ``update()``. The
-        condition uses the columns of SHOW HISTORY. It is SQL, so pass untrusted input in ``parameters``.
+        If the commit belongs to a call that made several, such as a large ``update()``, the whole call is undone.
+
+        To undo every commit that matches a condition, pass ``where`` instead of a revision. The condition
+        uses the columns of SHOW HISTORY. It is SQL, so pass untrusted input in ``parameters``.
 
         The undo is itself a new commit. If a value has changed again since then, an error is raised (55000) unless you
         pass ``on_conflict``. This accepts the same rules as RESTORE REVISION: ``"keep later"``, ``"merge"``,
@@ -673,8 +723,9 @@ class Pairs(ABC, OfTypes[V, K]):
                 raise TypeError(f"revision must be int, not {type(revision).__name__}")
             if parameters is not None:
                 raise TypeError("parameters can only be used together with where=")
-            statement = "RESTORE REVISION ?"
             parameters = [revision]
+            commits = self._rows("SHOW HISTORY WHERE same_call(?) LIMIT 2", parameters, writes=False)
+            statement = "RESTORE REVISION WHERE same_call(?)" if len(commits) > 1 else "RESTORE REVISION ?"
         elif revision is not None:
             raise TypeError("pass either a revision or where, but not both")
         elif not isinstance(where, str):
@@ -708,18 +759,31 @@ def _fetch(
     parameters: Given,
     keeps_json: bool = False,
     *,
-    is_sorted: bool = False,
     timeout: float | None = None,
 ) -> list[Row]:
     cursor = (_JsonCursor(connection) if keeps_json else connection).execute(statement, parameters, timeout=timeout)
     cursor.row_factory = None  # the program may have set one on the connection that it has borrowed
-    rows = [] if cursor.columns is None else cursor.fetchall()
-    if (keeps_json and not rows) or is_sorted:
-        _warn_of_absent_fields(cursor.notices)
-    return rows
+    return [] if cursor.columns is None else cursor.fetchall()
 
 
-_fetch_sorted: Final = partial(_fetch, is_sorted=True)
+def _with_parameter(parameters: Given, name: str, value: object) -> tuple[Given, str]:
+    """Add a value to named or positional parameters, and return them with the value's placeholder."""
+    if isinstance(parameters, Mapping):
+        return {**parameters, name: value}, f":{name}"
+    given = [*(parameters or ()), value]
+    return given, f"?{len(given)}"
+
+
+def _dividing_time(connection: Connection) -> datetime | None:
+    """Return a time such that exactly the existing keys were created by then.
+
+    There is none in a transaction, whose writes all get the same time, or if a test has frozen the clock.
+    """
+    if connection.transaction_state != "none":
+        return None
+    [(first,)] = _fetch(connection, "SELECT now()", ())
+    [(second,)] = _fetch(connection, "SELECT now()", ())
+    return first if first < second else None
 
 
 def catch_up(connection: Connection) -> None:
@@ -740,10 +804,9 @@ def _exactly(connection: Connection, read: Callable[..., T], *arguments: Any) ->
 
 
 def _warn_of_absent_fields(notices: Iterable[Notice]) -> None:
-    """Explain an empty or unsorted result of ``find``. The objects can have a field that their stored values lack."""
-    hint = "SQL cannot see the Python default of a new field"
+    """Explain an empty or unsorted result of ``find``."""
     absent = [one for one in notices if one.reason == Reason.ABSENT_FIELD and one.severity == "NOTICE"]
-    warn([Notice(one.message, hint, errors.DOUBT) for one in absent])
+    warn([Notice(one.message, one.hint, errors.DOUBT) for one in absent])
 
 
 def _create(connection: Connection, statement: str) -> bool:
@@ -823,19 +886,6 @@ def _declared_columns(connection: Connection, quoted_name: str) -> tuple[tuple[s
         column = TableColumn(type_name, is_generated=field.generated is not None, has_default=has_default)
         columns.append((field.name.text, column))
     return tuple(columns)
-
-
-def _check_value(key: str, value: object, encoder: object) -> None:
-    """Refuse the summary of a collection, because a copy of it has no members. Warn if a tuple will become a list."""
-    if resembles_summary(value):
-        raise errors.error(
-            errors.WRONG_OBJECT,
-            f"the value for {shorten(key)} is only the summary of a collection, without its members",
-            hint="to copy the members, use INSERT INTO MEMBERS OF or `kvql copy`; to store it anyway, use UPSERT",
-        )
-    if encoder is unchanged and isinstance(value, tuple):
-        message = "a tuple will be read back as a list; to preserve tuples, open the store with type= or pickle=True"
-        emit(errors.ResultWarning(message))
 
 
 def _not_a_number(key: str) -> errors.Error:

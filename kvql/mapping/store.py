@@ -91,7 +91,8 @@ def open(
     The namespace defaults to ``main``. If it doesn't exist, it is created with ``keys = 'text'``. Any other ``options``
     are passed to ``ConnectionPool``.
 
-    **Values.** By default, you can store the same types that you can pass as parameters, and tuples come back as lists.
+    **Values.** A value comes back equal, or is rejected (22023). By default, you can store None, booleans, numbers,
+    strings, bytes, timezone-aware datetimes, and anything that fits in JSON. Tuples come back as lists.
     A number in a JSON value that has too many digits for a float comes back as a ``Decimal``, unless you pass
     ``floats=True``. For other types, use one of these options:
 
@@ -116,8 +117,10 @@ def open(
       ``init=False`` and its column has a default.
     - If a stored document has other fields than the class, unknown fields are ignored and missing ones get their
       defaults. You get one ``ResultWarning`` for each such difference, with a statement that migrates the data.
+      Saving an object back under the key that it was read from is rejected (22023) if that would drop unknown fields.
+      Assigning a new object replaces the whole value.
     - If the namespace is a table, each field is stored in the column of the same name. Times come back from a
-      ``timestamp`` or ``timestamptz`` column in UTC, so storing a naive datetime gives a ``ResultWarning``. To get
+      ``timestamp`` or ``timestamptz`` column in UTC, so a naive datetime is rejected. To get
       naive datetimes back, declare the field as ``Annotated[datetime, msgspec.Meta(tz=False)]``, or as
       ``NaiveDatetime`` in a pydantic model.
     - Reading a value that doesn't fit the class raises an error (22P02), and leaves the value in the store. ``history``
@@ -186,7 +189,8 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
     """A ``MutableMapping`` of the pairs in a namespace. Outside a transaction, each change is committed immediately.
 
     Every write except ``update`` is atomic. Iteration and ``find`` read one page at a time, in key order, and you can
-    change the store while you iterate. To see a consistent snapshot, iterate inside ``transaction(read_only=True)``.
+    change the store while you iterate. A loop doesn't visit keys that were added after it began. To see a consistent
+    snapshot, iterate inside ``transaction(read_only=True)``.
 
     Reading a value returns a copy, so you must assign it again after changing it. For a library that changes values in
     place, use ``shelve.Shelf(kvql.open(folder, any_keys=True), writeback=True)``. You can pickle a store, but the

@@ -13,7 +13,7 @@ type of the field only allows naive datetimes.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import partial
@@ -21,6 +21,7 @@ from typing import Any, Final
 
 import msgspec
 
+from kvql import errors
 from kvql.language.names import in_quotes
 from kvql.mapping.coding import TableColumn
 from kvql.mapping.layouts import Field, Layout, Record, Values, alternatives, leaf_kinds
@@ -164,18 +165,18 @@ class TableRows:
                 members[name] = _each_text(_hex, members[name])
         return Json.dump(members)
 
-    def zone_changes(self, value: Any) -> Iterator[str]:
-        """Describe the naive times in an object that would come back with a time zone."""
+    def refuse_naive_times(self, value: Any) -> None:
+        """Raise 22023 if an object has a naive time that would come back with a time zone."""
         for name in self._aware:
             field = self._field(value, name)
             for moment in field if isinstance(field, list | tuple | set | frozenset) else [field]:
                 if isinstance(moment, datetime) and moment.utcoffset() is None:
-                    yield self._zone_warning(name)
+                    raise self._naive_time(name)
 
-    def _zone_warning(self, name: str) -> str:
+    def _naive_time(self, name: str) -> errors.Error:
         naive_type = "pydantic.NaiveDatetime" if self._is_pydantic else "Annotated[datetime, msgspec.Meta(tz=False)]"
-        message = f"the time in {in_quotes(name)} has no time zone, but will be read back as UTC"
-        return f"{message}\nHINT: give it a time zone, or declare its type as {naive_type}"
+        message = f"the time in {in_quotes(name)} has no time zone, but would be read back as UTC"
+        return errors.error(errors.INVALID, message, hint=f"give it a time zone, or declare its type as {naive_type}")
 
     def _field(self, value: Any, name: str) -> Any:
         attribute = self._attributes[name]

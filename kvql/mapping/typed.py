@@ -23,10 +23,10 @@ from kvql.mapping.coding import Holder, Place
 from kvql.mapping.comparison import field_differences, inequalities, is_identical
 from kvql.mapping.defaults import dump_with_defaults
 from kvql.mapping.drift.monitor import DriftMonitor
+from kvql.mapping.drift.sources import Sources
+from kvql.mapping.layouts import Record, parts_of
 from kvql.mapping.libraries import MISFITS, Msgspec, Pydantic, library_for, reason_of
 from kvql.mapping.table_rows import TableRows, is_stored_as_row
-from kvql.protocol import phrases
-from kvql.support.warning import emit
 from kvql.values import Json, display, from_python
 from kvql.values.scalars import plain_scalar
 
@@ -52,7 +52,7 @@ class Converter:
             self._rows = TableRows(self._library.layout, dict(place.columns), is_pydantic=is_pydantic)
         self._drift: DriftMonitor | None = None
         self._others: dict[Place, Converter] = {}
-        self._doubts: set[str] = set()
+        self._sources = Sources()
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Converter, (self.type, self.place)
@@ -69,8 +69,18 @@ class Converter:
             self._drift = DriftMonitor(self._name, self._library.layout, self.place, self._load, self._dump)
         return self._drift
 
-    def encode(self, value: Any) -> Any:
-        """Return the parameter that stores ``value``. Raise 22023 if it would not come back equal."""
+    def has_default(self, name: str) -> bool:
+        """Return whether a class fills in something other than None for a field that a document lacks."""
+        records = [part for part in parts_of(self._library.layout) if isinstance(part, Record)]
+        last = name.rpartition(".")[2]
+        fields = [record.fields[last] for record in records if last in record.fields]
+        return any(not field.is_required and field.default is not None for field in fields)
+
+    def encode(self, value: Any, key: str = "") -> Any:
+        """Return the parameter that stores ``value`` under ``key``.
+
+        Raise 22023 if it would not come back equal, or if it was read from that key and lacks some stored fields.
+        """
         try:
             stored = self._dump(value)
             read = self._load(stored)
@@ -82,10 +92,11 @@ class Converter:
                 f"cannot store this {type(value).__name__} as {self._name}: {reason_of(e)}",
                 hint="pass a value that matches type=; to store any object, use pickle=True instead",
             ) from None
+        if self._sources.entries and (source := self._sources.document_of(value, key)) is not None:
+            self._monitor().refuse_loss(source, stored, key)
         if self._rows is None or type(stored) is not Json:
             return stored
-        for change in self._rows.zone_changes(read):
-            self._doubt(change)
+        self._rows.refuse_naive_times(read)
         return self._rows.row(stored)
 
     def _dump_copy(self, value: Any, read: Any) -> Any:
@@ -100,13 +111,6 @@ class Converter:
         if reason:
             raise ValueError(reason)
         return stored
-
-    def _doubt(self, message: str) -> None:
-        """Warn once about each field, however many items of a list have it."""
-        subject = phrases.without_indexes(message)
-        if subject not in self._doubts:
-            emit(errors.ResultWarning(message))
-            self._doubts.add(subject)  # not if the warning is an error, because then every such write must fail
 
     def decode(self, stored: Any, key: str = "") -> Any:
         """Return the object for a ``Json``, or for a value from a cursor. Raise 22P02 if it does not fit."""
@@ -136,10 +140,9 @@ class Converter:
         try:
             drift.fast_check(text)
         except msgspec.MsgspecError:
-            pass
-        else:
-            return value
-        drift.check(stored, value, key)
+            drift.check(stored, value, key)
+        if drift.has_seen_extra_fields and self.place.holder in (Holder.PAIR, Holder.CACHE):
+            self._sources.add(value, key, stored)
         return value
 
     def _parse_row(self, rows: TableRows, document: Json) -> Any:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import marshal
 import re
 from collections.abc import Callable
 from contextlib import suppress
@@ -12,7 +13,6 @@ from numbers import Real
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 
 from kvql.language.names import resembles_summary
-from kvql.support.warning import emit
 
 if TYPE_CHECKING:
     import typing_extensions
@@ -27,6 +27,7 @@ else:
 
 Coder = Callable[[Any], Any]
 MISSING: Final[Any] = object()
+_EXACT: Final = frozenset({str, int, float, bool, bytes, Decimal, type(None)})
 
 if TYPE_CHECKING:
 
@@ -84,6 +85,22 @@ def decoder_for(decoder: Coder | None, *, floats: bool) -> Coder:
     if decoder is None:
         return with_floats if floats else unchanged
     return partial(_decoded, decoder, floats)
+
+
+def check_plain(value: Any, encode: Coder, decode: Coder) -> None:
+    """Raise 22023 if a value would come back changed. The program's own coders are trusted."""
+    if encode is not unchanged or (decode is not unchanged and decode is not with_floats):
+        return
+    if type(value) is dict or type(value) is list:
+        try:
+            marshal.dumps(value)  # the fastest way to tell that it only contains built-in types, which are exact
+            return
+        except ValueError:
+            pass
+    if type(value) not in _EXACT:
+        from kvql.mapping.round_trip import check_round_trip
+
+        check_round_trip(value, decode)
 
 
 def check_coders(encoder: object, decoder: object) -> None:
@@ -144,8 +161,8 @@ def check_condition(condition: str) -> list[ast.Expression]:
     return compared
 
 
-def warn_of_numeric_key(compared: list[ast.Expression], parameters: Any) -> None:
-    """Warn if one of the operands from ``check_condition`` is a number, or a list that contains one."""
+def refuse_numeric_key(compared: list[ast.Expression], parameters: Any) -> None:
+    """Raise 42883 if one of the operands from ``check_condition`` is a number, or a list that contains one."""
     from kvql import ast, errors
 
     for operand in compared:
@@ -155,8 +172,7 @@ def warn_of_numeric_key(compared: list[ast.Expression], parameters: Any) -> None
                 value = parameters[operand.name]
         if any(map(is_number, value if isinstance(value, list | tuple) else [value])):
             message = "find() compares key with a number, but keys are stored as strings"
-            emit(errors.ResultWarning(f"{message}; to look up keys, use get() or get_many()"))
-            return
+            raise errors.error(errors.UNKNOWN_FUNCTION, message, hint="to look up keys, use get() or get_many()")
 
 
 @lru_cache(maxsize=64)

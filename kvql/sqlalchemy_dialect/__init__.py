@@ -74,21 +74,18 @@ class KvqlDialect(Reflecting):
 
     _json_serializer: Callable[[Any], Any] | None = None
     _json_deserializer: Callable[[str], Any] | None = None
-    always_lock = False
 
     def __init__(
         self,
         paramstyle: Any = None,
         json_serializer: Callable[[Any], Any] | None = None,
         json_deserializer: Callable[[str], Any] | None = None,
-        always_lock: bool = False,
         **kw: Any,
     ) -> None:
-        """``create_engine`` passes these options on. ``always_lock`` also locks rows at the serializable level."""
+        """``create_engine`` passes these options on."""
         super().__init__(paramstyle, **kw)
         self._json_serializer = json_serializer
         self._json_deserializer = json_deserializer
-        self.always_lock = always_lock
 
     @classmethod
     def import_dbapi(cls) -> Any:
@@ -146,7 +143,7 @@ class KvqlDialect(Reflecting):
 
 def _execute(run: Callable[[str], Any], statement: str, cursor: Any, context: Any) -> None:
     compiled = getattr(context, "compiled", None)
-    if isinstance(compiled, Statements) and (compiled.locks or compiled.target_casts):
+    if isinstance(compiled, Statements) and compiled.target_casts:
         fallbacks.execute(run, statement, cursor.connection, compiled)
     else:
         run(statement)

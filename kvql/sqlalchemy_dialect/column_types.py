@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
-from datetime import datetime, time, timedelta
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
@@ -18,17 +18,29 @@ from sqlalchemy import types
 from sqlalchemy.dialects import postgresql
 from sqlalchemy.sql import compiler
 
-from kvql.values import Json
+from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType, named
-from kvql.values.times import timestamp_or_infinity
+from kvql.values.times import plain_utc, timestamp_or_infinity
 
 
 def _unless_null(convert: Callable[[Any], Any]) -> Callable[[Any], Any]:
     return lambda value: None if value is None else convert(value)
 
 
-def _time_of(value: datetime | str) -> datetime:
+class _Integer(types.Integer):
+    def result_processor(self, dialect: Any, coltype: Any) -> Any:
+        """Convert the whole numbers that arrive as decimals, such as those of ``as_integer()``."""
+        return None if coltype is Type.INTEGER else _whole
+
+
+def _whole(value: Any) -> Any:
+    return int(value) if type(value) is Decimal and value.as_tuple().exponent == 0 else value
+
+
+def _time_of(value: date | str) -> datetime:
     """Return a timestamp. In a document without declared fields, it is an ISO text."""
+    if not isinstance(value, datetime | str):
+        return plain_utc(value)
     return timestamp_or_infinity(value) if isinstance(value, str) else value
 
 
@@ -122,7 +134,7 @@ class _Array(postgresql.ARRAY[Any]):
 
 IMPLEMENTATIONS: Final[dict[Any, Any]] = {
     types.DateTime: _DateTime, types.Date: _Date, types.Time: _Time, types.JSON: _Json, types.UUID: _Uuid,
-    types.ARRAY: _Array, types.Interval: _Interval, types.JSON.JSONPathType: _JsonPath,
+    types.ARRAY: _Array, types.Interval: _Interval, types.JSON.JSONPathType: _JsonPath, types.Integer: _Integer,
 }  # fmt: skip
 
 

@@ -12,7 +12,7 @@ from sqlalchemy.ext.compiler import compiles
 from kvql.language.names import KEY
 from kvql.sqlalchemy_dialect.column_types import parsed, reflected
 from kvql.sqlalchemy_dialect.reflecting import DECLARED
-from kvql.sqlalchemy_dialect.statements import ORDINARY_KEY, may_have_pair_key
+from kvql.sqlalchemy_dialect.statements import may_have_pair_key
 
 
 def _is_of_pair(column: Any) -> bool:
@@ -34,10 +34,6 @@ class Migrations(DefaultImpl):
             return own is None or bool(own(item, name, kind, is_reflected, other))
 
         self.context_opts["include_object"] = is_compared
-
-    def create_table(self, table: Any, **kw: Any) -> None:
-        table.info[ORDINARY_KEY] = True  # a later step may index or reference it
-        super().create_table(table, **kw)
 
     def autogen_column_reflect(self, inspector: Any, table: Any, column_info: Any) -> None:
         if declared := column_info.get("info", {}).get(DECLARED):

@@ -9,7 +9,7 @@ relies on). So each table stays where it is, and its filter goes wherever it has
 
       a LEFT JOIN (b JOIN (SELECT 1 AS _filter1) AS _filter1 ON b.tenant = 7) USING (id)
 
-The filter lists the nodes that it understands, and reports every other node. A new kind of statement therefore can't
+The filter lists the nodes that it understands, and refuses every other node. A new kind of statement therefore can't
 get past it unnoticed.
 """
 
@@ -17,16 +17,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NoReturn, TypeVar
 
 from kvql import ast, errors
-from kvql.language.full_names import BesideWith, InPublic
+from kvql.language.full_names import BesideWith
 from kvql.node import Node, changed, found
 from kvql.printer import unparse
-from kvql.support.warning import emit
 from kvql.syntax import filter_names, filter_writes
 from kvql.syntax.tables import Replacer, Scope, reads_namespace_in_use, shortened
-from kvql.syntax.usages import usage
 
 _N = TypeVar("_N", bound=Node)
 _Filters = list[ast.Expression]
@@ -51,77 +49,58 @@ _ON_ONE_TABLE: Final = (
 """These can't be filtered, but they don't need to be if all tenants share their table."""
 
 
-def filter_tables(tree: _N, function: _Function, *, namespace: str = "main", strict: bool = False) -> _N:
+def filter_tables(tree: _N, function: _Function, *, namespace: str = "main") -> _N:
     """Return a copy of the tree that only reads the rows that match a condition, from each table, view or namespace.
 
     The function receives a ``Source`` and returns the condition for it, or None to read all of its rows. Write the
     condition's columns without a table name. Inside a subquery, put the table's name before them.
 
-    By default, the function is called for the same tables as in ``replace_tables``. Anything that remains unfiltered,
-    such as GET, SHOW DIFF or the target of a write, causes a ``ResultWarning``.
-
-    With ``strict=True``, the targets of UPDATE and DELETE are filtered too. Anything that can't be confined to the
-    matching rows, such as an assignment to a column in the condition, raises ``NotSupportedError`` (0A000).
+    The targets of UPDATE and DELETE are filtered too. Anything that can't be confined to the matching rows, such as
+    GET, SHOW DIFF or an assignment to a column in the condition, raises ``NotSupportedError`` (0A000).
     """
-    filterer = _Filterer(tree, function, namespace, strict=strict)
     if not isinstance(tree, Node | tuple):
-        filterer.report(
-            f"a {type(tree).__name__}", "pass a single statement, such as the result of kvql.parse_statement"
-        )
-    made: _N = filterer.part(tree, Scope())
-    for warning in filterer.warnings:
-        emit(errors.ResultWarning(warning))
+        _refuse(f"a {type(tree).__name__}", "pass a single statement, such as the result of kvql.parse_statement")
+    made: _N = _Filterer(tree, function, namespace).part(tree, Scope())
     return made
+
+
+def _refuse(what: str, hint: str) -> NoReturn:
+    raise errors.error(errors.NOT_SUPPORTED, f"filter_tables cannot enforce the condition for {what}", hint=hint)
+
+
+def _refuse_node(node: Node) -> NoReturn:
+    hint = "only SELECT, INSERT, UPDATE and DELETE can be filtered; for a table that needs no filter, return None"
+    _refuse(f"this statement (ast.{type(node).__name__})", hint)
 
 
 class _Filterer(Replacer):
     """Reuses the traversal of ``replace_tables``, which knows the names that WITH defines, but keeps every table."""
 
-    def __init__(self, tree: Any, function: _Function, namespace: str, *, strict: bool) -> None:
+    def __init__(self, tree: Any, function: _Function, namespace: str) -> None:
         super().__init__(lambda table: table, namespace)
         self._tree = tree
         self._condition_of = function
-        self._is_strict = strict
-        self._is_inside_reported = False
-        self.warnings: list[str] = []
-
-    def report(self, what: str, hint: str) -> None:
-        """Record that something stays unfiltered. In strict mode, raise an error instead."""
-        message = f"filter_tables cannot enforce the condition for {what}"
-        if self._is_strict:
-            raise errors.error(errors.NOT_SUPPORTED, message, hint=hint)
-        warning = f"{message}, so the statement may read or change rows that don't match\nHINT: {hint}"
-        if not self._is_inside_reported and warning not in self.warnings:
-            self.warnings.append(warning)
 
     def part(self, part: Any, scope: Scope) -> Any:
-        if not isinstance(part, Node) or self._is_inside_reported or self._is_understood(part, scope):
-            return super().part(part, scope)
-        self._report_node(part)
-        self._is_inside_reported = True  # its queries are still filtered, but its clauses need no further warnings
-        made = super().part(part, scope)
-        self._is_inside_reported = False
-        return made
+        if isinstance(part, Node) and not self._is_understood(part, scope):
+            _refuse_node(part)
+        return super().part(part, scope)
 
     def _is_understood(self, node: Node, scope: Scope) -> bool:
         if isinstance(node, ast.Export | ast.CopyStream) and node.query is not None:
             return True
         if isinstance(node, ast.Let):  # which is computed as a SELECT without FROM
             return not reads_namespace_in_use(ast.Select((ast.Item(node.value),)), scope)
-        if self._is_strict and isinstance(node, _ON_ONE_TABLE):
+        if isinstance(node, _ON_ONE_TABLE):
             into = node.into if isinstance(node, ast.KeyTransfer) else None
             if into is not None and self._condition_of(ast.Source(into)) is not None:
                 return False
             return self._condition_of(self._target(node)) is None
         return isinstance(node, _UNDERSTOOD)
 
-    def _report_node(self, node: Node) -> None:
-        hint = "only SELECT can be filtered, or INSERT, UPDATE and DELETE if you pass strict=True"
-        self.report(f"this statement (ast.{type(node).__name__})", hint)
-
     def _source(self, node: Any, scope: Scope, as_of: ast.AsOf | None, *, is_first: bool = True) -> Any:
         if not isinstance(node, _UNDERSTOOD_SOURCES):
-            self._report_node(node)
+            _refuse_node(node)
         return super()._source(node, scope, as_of, is_first=is_first)
 
     def _statement(self, node: ast.Select | ast.RowWrite, scope: Scope) -> Any:
@@ -157,21 +136,18 @@ class _Filterer(Replacer):
     def _confine_write(self, write: ast.RowWrite, scope: Scope) -> Any:
         table = self._target(write)
         what = f'this {type(write).__name__.upper()} on "{table.namespace.text}"'
-        if not self._is_strict:
-            self.report(what, "pass strict=True, which also checks the targets of writes")
-            return write
         condition = self._condition(table, scope)
         if condition is None:
             return write
         if isinstance(write, ast.Update) and (column := filter_writes.assigned_filter_column(write, condition, table)):
-            self.report(f"{what}, because it changes {unparse(column)}", "don't change columns that the condition uses")
+            _refuse(f"{what}, because it changes {unparse(column)}", "don't change columns that the condition uses")
         if isinstance(write, ast.Update | ast.Delete):
             return changed(write, where=_all_of([filter_names.for_table(condition, table), write.where]))
         if isinstance(write, ast.Merge) or _overwrites(write):
-            self.report(f"{what}, because it can change any existing row", "use separate INSERT and UPDATE statements")
+            _refuse(f"{what}, because it can change any existing row", "use separate INSERT and UPDATE statements")
         elif not filter_writes.inserts_only_matching_rows(write, condition, table):
             hint = "use a condition such as tenant = 7, and insert the same constant into that column with VALUES"
-            self.report(f"{what}, because the new rows may not match the condition", hint)
+            _refuse(f"{what}, because the new rows may not match the condition", hint)
         return write
 
     def _condition(self, table: ast.Source, scope: Scope) -> ast.Expression | None:
@@ -181,38 +157,18 @@ class _Filterer(Replacer):
             raise TypeError(f"{message}; use kvql.parse_expression(text)")
         if (positions := _positional_parameters(condition)) and positions & _positional_parameters(self._tree):
             hint = "use named parameters, such as :tenant, or put the value into the condition with ast.Literal"
-            self.report("this statement, because the statement and the condition both use ? parameters", hint)
+            _refuse("this statement, because the statement and the condition both use ? parameters", hint)
         if scope.named:
-            replacer = Replacer(
-                partial(self._bypass_with, scope=scope, condition=condition), self._in_use.namespace.text
-            )
+            replacer = Replacer(partial(_bypass_with, scope=scope), self._in_use.namespace.text)
             condition = replacer.part(condition, Scope(has_row=True))
         return condition
 
-    def _bypass_with(self, table: ast.Source, scope: Scope, condition: ast.Expression | None) -> ast.Source:
-        """Keep the statement's WITH clause from hiding a table that the condition reads."""
-        if table.history or table.members or not scope.hides(table.namespace):
-            return table
-        name = table.namespace.text
-        # Without strict, a condition may read a WITH query on purpose.
-        if self._is_strict or isinstance(name, InPublic) or self._means_table(condition, table):
-            return table.replace(namespace=ast.Name(BesideWith(name)))
-        hint = f'if the condition should read a table called "{name}", pass strict=True'
-        self.report(f'this statement, because its WITH query "{name}" hides a table that the condition uses', hint)
+
+def _bypass_with(table: ast.Source, scope: Scope) -> ast.Source:
+    """Keep the statement's WITH clause from hiding a table that the condition reads."""
+    if table.history or table.members or not scope.hides(table.namespace):
         return table
-
-    def _means_table(self, condition: ast.Expression | None, table: ast.Source) -> bool:
-        """Return whether the table is known to exist, and the condition doesn't rely on a WITH query to filter it.
-
-        ``team IN (SELECT id FROM teams)`` does rely on it, and would match every tenant if it read the table."""
-        if table.namespace.text not in usage(self._tree).reads:
-            return False
-        filtered_by = _column_names(self._condition_of(table))
-        return not filtered_by or not filtered_by.isdisjoint(_column_names(condition))
-
-
-def _column_names(condition: ast.Expression | None) -> set[str]:
-    return {column.parts[-1].lower() for column in found(condition, ast.Column)}
+    return table.replace(namespace=ast.Name(BesideWith(table.namespace.text)))
 
 
 def _positional_parameters(tree: Any) -> set[int]:

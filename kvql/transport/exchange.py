@@ -262,6 +262,8 @@ def finish(result: Result, done: pb.Done) -> None:
     result.revision = done.revision
     result.committed = done.committed
     result.of_tables = done.of_tables
+    if result.of_tables and done.HasField("last_id"):
+        result.last_id = done.last_id
     result.namespace = done.namespace or None
     result.completed, result.failed = done.completed, done.failed
     if done.changes:

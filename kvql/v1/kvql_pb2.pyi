@@ -5220,6 +5220,7 @@ class Done(_message.Message):
     CHANGES_FIELD_NUMBER: _builtins.int
     COMMITTED_FIELD_NUMBER: _builtins.int
     OF_TABLES_FIELD_NUMBER: _builtins.int
+    LAST_ID_FIELD_NUMBER: _builtins.int
     row_count: _builtins.int
     """Number of pairs changed, or of rows returned; -1 for statements that do neither."""
     revision: _builtins.int
@@ -5237,6 +5238,8 @@ class Done(_message.Message):
     """
     of_tables: _builtins.bool
     """True if a SQL write affected only tables with declared columns, so a client can report "rows" rather than "pairs"."""
+    last_id: _builtins.int
+    """For an INSERT into a table whose primary key is one integer column: the key of the last row that it wrote."""
     @_builtins.property
     def notices(self) -> _containers.RepeatedCompositeFieldContainer[Global___Notice]: ...
     @_builtins.property
@@ -5269,12 +5272,15 @@ class Done(_message.Message):
         changes: _abc.Iterable[Global___TableChanges] | None = ...,
         committed: _builtins.int = ...,
         of_tables: _builtins.bool = ...,
+        last_id: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_last_id", b"_last_id", "last_id", b"last_id"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "committed", b"committed", "completed", b"completed", "errors", b"errors", "failed", b"failed", "namespace", b"namespace", "notices", b"notices", "of_tables", b"of_tables", "revision", b"revision", "revisions", b"revisions", "row_count", b"row_count", "transaction", b"transaction"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last_id", b"_last_id", "changes", b"changes", "committed", b"committed", "completed", b"completed", "errors", b"errors", "failed", b"failed", "last_id", b"last_id", "namespace", b"namespace", "notices", b"notices", "of_tables", b"of_tables", "revision", b"revision", "revisions", b"revisions", "row_count", b"row_count", "transaction", b"transaction"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__last_id: _TypeAlias = _typing.Literal["last_id"]  # noqa: Y015
+    _WhichOneofArgType__last_id: _TypeAlias = _typing.Literal["_last_id", b"_last_id"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__last_id) -> _WhichOneofReturnType__last_id | None: ...
 
 Global___Done: _TypeAlias = Done  # noqa: Y015
 

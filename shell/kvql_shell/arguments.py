@@ -146,7 +146,6 @@ class Arguments:
     form: str | None = None
     no_header: bool = False
     escape_formulas: bool = False
-    declared_types: bool = False
     set: list[str] = field(default_factory=list)
     set_json: list[str] = field(default_factory=list)
     set_file: list[str] = field(default_factory=list)
@@ -367,7 +366,6 @@ def _statements(parser: _Parser) -> None:
     )
     add("--no-header", action="store_true", help="omit the column names (table, csv, tsv)")
     add("--escape-formulas", action="store_true", help="escape strings that look like formulas (csv, tsv)")
-    add("--declared-types", action="store_true", help="write dates without a time of day in output and exports")
     _scripts(parser)
     add("--read-only", action="store_true", help="open the store without modifying any files")
     add("--continue", dest="carry_on", action="store_true", help="continue after errors")

@@ -310,9 +310,7 @@ def _for_person(access: Access, output: Output) -> Access:
 def _output(options: Arguments, settings: Config, pager: str | None = None) -> Output:
     name = options.form or settings.format
     form = None if name is None else arguments.format_named(name)
-    output = Output.standard(form, header=not options.no_header, escapes=options.escape_formulas, pager=pager)
-    output.declared_types = options.declared_types
-    return output
+    return Output.standard(form, header=not options.no_header, escapes=options.escape_formulas, pager=pager)
 
 
 # ── subcommands ───────────────────────────────────────────────────────────────────────────────────────────────────

@@ -105,11 +105,6 @@ def _(con, connect):
     return warnings_of(con.rollback), value(connect(), "SELECT count(*) FROM t")
 
 
-@difference("`lastrowid`", 2, None)
-def _(con, connect):
-    return con.execute(INSERT).lastrowid
-
-
 @difference("`rowcount` after a query", -1, 1)
 def _(con, connect):
     return con.execute("SELECT v FROM t").rowcount
@@ -143,9 +138,13 @@ def _(con, connect):
     return sum(hasattr(con, name) for name in names)
 
 
-@difference("`text_factory`", (0, b"a"), (1, "a"))
+@difference("`text_factory`", b"a", "refused")
 def _(con, connect):
-    return warnings_of(lambda: setattr(con, "text_factory", bytes)), value(con, "SELECT v FROM t")
+    try:
+        con.text_factory = bytes
+    except AttributeError:
+        return "refused"
+    return value(con, "SELECT v FROM t")
 
 
 @difference("Result types", ["int", "float"], ["bool", "Decimal"])

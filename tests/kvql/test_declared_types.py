@@ -32,7 +32,7 @@ INSERT INTO all_types (id, laps) VALUES (2, '{}');"""
 
 @pytest.fixture
 def con(tmp_path: Path) -> Iterator[Any]:
-    with kvql.connect(tmp_path / "store", autocommit=True, files=tmp_path, declared_types=True) as made:
+    with kvql.connect(tmp_path / "store", autocommit=True, files=tmp_path) as made:
         made.executescript(TABLE)
         yield made
 
@@ -63,16 +63,16 @@ def test_other_values_stay(con: Any) -> None:
     assert many == [(DAY,)] * 2500
 
 
-def test_without_the_option_a_date_is_its_midnight() -> None:
+def test_columns_tell_their_declared_types() -> None:
     with kvql.connect(":memory:") as con:
         cursor = con.cursor().executescript(f"{TABLE} SELECT day, 1::numeric(8, 2) AS n FROM t")
-        assert cursor.fetchone()[0] == MIDNIGHT
+        assert cursor.fetchone()[0] == DAY
         assert cursor.columns == (("day", Type.TIMESTAMP), ("n", Type.DECIMAL))
         assert [one.declared for one in pickle.loads(pickle.dumps(cursor.columns))] == ["date", "numeric(8,2)"]  # noqa: S301 - our own bytes
 
 
 async def test_asyncio(tmp_path: Path) -> None:
-    async with kvql.aio.connect(":memory:", files=tmp_path, declared_types=True) as con:
+    async with kvql.aio.connect(":memory:", files=tmp_path) as con:
         await con.executescript(f"{TABLE} COPY t TO 't.csv'")
         assert await (await con.use("main").execute("SELECT day FROM t")).fetchall() == [(DAY,)]
     assert (tmp_path / "t.csv").read_text().splitlines()[1].startswith("1,2026-01-05,")
@@ -80,7 +80,7 @@ async def test_asyncio(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_a_server_tells_the_types(server: Server) -> None:
-    with server.connect("main", declared_types=True) as con:
+    with server.connect("main") as con:
         assert con.execute("SELECT '2026-01-05'::timestamp AS x").fetchall() == [(MIDNIGHT,)]
         assert con.execute("SELECT '2026-01-05'::date AS x").fetchall() == [(DAY,)]
 
@@ -90,9 +90,9 @@ def test_a_server_tells_the_types(server: Server) -> None:
     [
         (["--format", "table"], " 2026-01-05\n"),
         (["--format", "vertical"], " 2026-01-05\n"),
-        (["--format", "csv"], "2026-01-05T00:00:00Z\r\n"),
-        (["--format", "tsv", "--declared-types"], "2026-01-05\n"),
-        (["--format", "jsonl", "--declared-types"], '{"day": "2026-01-05"}\n'),
+        (["--format", "csv"], "2026-01-05\r\n"),
+        (["--format", "tsv"], "2026-01-05\n"),
+        (["--format", "jsonl"], '{"day": "2026-01-05"}\n'),
     ],
 )
 def test_the_formats_of_the_shell(options: list[str], shown: str, capsys: pytest.CaptureFixture[str]) -> None:
@@ -101,19 +101,17 @@ def test_the_formats_of_the_shell(options: list[str], shown: str, capsys: pytest
 
 
 @pytest.mark.parametrize(
-    ("options", "statement", "start"),
+    ("statement", "start"),
     [
-        ([], "COPY t TO", "key,id,day,at,days,note\n"),
-        ([], "DELETE FROM t; COPY t TO", "key,id,day,at,days,note\n"),
-        ([], "PRAGMA rules = postgres; COPY t TO", "id,day,at,days,note\n1,2026-01-05"),
-        (["--declared-types"], "COPY t TO", "id,day,at,days,note\n1,2026-01-05,2026-01-05T00:00:00Z,"),
-        (["--declared-types"], "EXPORT t TO", "key,id,day,at,days,note\n"),
-        (["--declared-types"], "EXPORT (SELECT day, 1 AS n FROM t) TO", "day,n\n2026-01-05,1\n"),
-        ([], "EXPORT (SELECT day FROM t) TO", "day\n2026-01-05T00:00:00Z\n"),
+        ("DELETE FROM t; COPY t TO", "id,day,at,days,note\n"),
+        ("PRAGMA rules = postgres; COPY t TO", "id,day,at,days,note\n1,2026-01-05"),
+        ("COPY t TO", "id,day,at,days,note\n1,2026-01-05,2026-01-05T00:00:00Z,"),
+        ("EXPORT t TO", "key,id,day,at,days,note\n"),
+        ("EXPORT (SELECT day, 1 AS n FROM t) TO", "day,n\n2026-01-05,1\n"),
     ],
 )
-def test_the_columns_of_a_file(tmp_path: Path, options: list[str], statement: str, start: str) -> None:
-    assert main([":memory:", *options, "-c", f"{TABLE} {statement} '{tmp_path / 't.csv'}'"]) == 0
+def test_the_columns_of_a_file(tmp_path: Path, statement: str, start: str) -> None:
+    assert main([":memory:", "-c", f"{TABLE} {statement} '{tmp_path / 't.csv'}'"]) == 0
     assert (tmp_path / "t.csv").read_text().startswith(start)
 
 

@@ -201,12 +201,12 @@ def test_undo_warns_of_a_pair_that_it_cannot_merge():
 
 
 @pytest.mark.parametrize("coders", [{}, {"encoder": pickle.dumps, "decoder": pickle.loads}])
-def test_a_new_counter_gets_the_default_ttl_only_with_a_codec(tmp_path, coders):
+def test_a_new_counter_gets_the_default_ttl(tmp_path, coders):
     with kvql.connect(tmp_path) as con:
         con.execute("CREATE NAMESPACE main WITH (values = 'any', default_ttl = '1h')")
     with kvql.open(tmp_path, **coders) as store:
         assert store.incr("lasting") == store.incr("brief", ttl=600) == 1
-        assert (store.ttl("lasting") is not None) == bool(coders)
+        assert store.ttl("lasting") > timedelta(seconds=600)
         assert store.ttl("brief") <= timedelta(seconds=600)
 
 

@@ -83,9 +83,9 @@ def test_filter_tables_checks_both_namespaces(text: str, filtered: str) -> None:
     tree = kvql.parse_statement(text)
     if filtered == "main" or filtered in text:
         with pytest.raises(kvql.NotSupportedError):
-            kvql.filter_tables(tree, condition, strict=True)
+            kvql.filter_tables(tree, condition)
     else:
-        assert kvql.filter_tables(tree, condition, strict=True) == tree
+        assert kvql.filter_tables(tree, condition) == tree
 
 
 def test_a_transfer_needs_a_destination() -> None:

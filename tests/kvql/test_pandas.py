@@ -131,7 +131,7 @@ def test_df_has_the_types_of_the_columns(con: dbapi.Connection) -> None:
     row = (2**53 + 1, True, Decimal("123456789012345678.10"), "a", datetime(2026, 1, 5, tzinfo=UTC), {"a": [1]})
     con.executemany("INSERT INTO t VALUES (?, ?, ?, ?, ?, ?)", [row, [None] * 6])
     frame = con.execute("SELECT * FROM t ORDER BY n NULLS LAST").df()
-    assert list(map(str, frame.dtypes))[:3] == ["Int64", "boolean", "float64"]
+    assert list(map(str, frame.dtypes))[:3] == ["Int64", "boolean", "object"]
     assert frame["at"].dt.day[0] == 5 and frame.iloc[1].isna().all()
     assert tuple(con.execute("SELECT * FROM t ORDER BY n NULLS LAST").df(coerce_float=False).iloc[0]) == row
     empty = con.execute("SELECT n, n FROM t WHERE n = 0").df()
@@ -148,3 +148,10 @@ def test_df_has_the_remaining_rows(con: dbapi.Connection, monkeypatch: pytest.Mo
     assert cursor.df()["n"].tolist() == list(range(2, 2501))
     with pytest.raises(kvql.ProgrammingError, match="returned no rows"):
         con.execute("PUT d 4").df()
+
+
+def test_numbers_become_floats_only_if_that_is_exact() -> None:
+    ids = [10**19 + 1, 10**19 + 2]
+    with kvql.connect(":memory:") as con:
+        frame = con.execute("SELECT * FROM (VALUES (?, 1.25), (?, 0.1)) AS t (id, price)", ids).df()
+    assert (list(frame["id"]), str(frame["price"].dtype)) == (ids, "float64")

@@ -225,6 +225,25 @@ def test_an_expired_pair_of_an_old_snapshot_warns(target):
         assert con.get("token") is None
 
 
+def test_a_cursor_refuses_a_misspelt_attribute():
+    with kvql.connect(":memory:") as con, pytest.raises(AttributeError):
+        con.cursor().array_size = 5
+
+
+@pytest.mark.parametrize("autocommit", [False, True])
+def test_lastrowid(target, autocommit):
+    with kvql.connect(**target, autocommit=autocommit) as con:
+        con.execute("CREATE TABLE parents (id serial PRIMARY KEY, name text)")
+        con.execute("CREATE TABLE labels (id text PRIMARY KEY)")
+        for number in range(1, 12):  # a repeated statement takes a faster path
+            assert con.execute("INSERT INTO parents (name) VALUES (?)", ["a"]).lastrowid == number
+            given = "INSERT INTO parents VALUES (?, 'b') ON CONFLICT DO NOTHING"
+            assert con.execute(given, [-number]).lastrowid == -number
+            assert con.execute(given, [number]).lastrowid is None
+            assert con.execute("INSERT INTO labels VALUES (?)", [str(number)]).lastrowid is None
+        assert con.execute("INSERT INTO parents (name) VALUES ('c'), ('d')").lastrowid == 13
+
+
 def test_a_traceback_is_short():
     with closing(kvql.connect(":memory:")) as con, pytest.raises(kvql.ProgrammingError) as raised:
         con.execute("SELECT * FROM nowhere")

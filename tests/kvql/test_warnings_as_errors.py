@@ -39,15 +39,6 @@ def test_a_script_stops_at_the_statement_that_warns():
         assert con.get("later") is None
 
 
-def test_a_tuple_is_not_stored():
-    with kvql.open(":memory:") as store:
-        with raising(match="tuple"):
-            store["a"] = (1, 2)
-        with raising(match="tuple"):
-            store.update(b=1, c=(1, 2))
-        assert not store
-
-
 def test_pull_puts_back_an_item_that_it_cannot_return():
     @dataclass
     class Task:

@@ -121,7 +121,7 @@ def test_escapes(theirs, tmp_path):
 
 def test_cells_of_each_type(theirs, tmp_path):
     wrong = []
-    with kvql.connect(":memory:", files=tmp_path, declared_types=True) as ours:
+    with kvql.connect(":memory:", files=tmp_path) as ours:
         for kind, cells in TYPED.items():
             for cell in cells:
                 query = QUERIES.get(kind, "SELECT c FROM t")

@@ -39,6 +39,8 @@ class DriftMonitor:
         """The differences that the class causes itself, for example with a serializer."""
         self._reported: frozenset[Difference] = frozenset()
         self._warnings = 0
+        self.has_seen_extra_fields = False
+        """Once this is true, ``fast_check`` may let documents pass whose fields the class lacks."""
         self.fast_check: Callable[[str], object] = len
         """Raises ``msgspec.MsgspecError`` for the text of each document that needs ``check``."""
         self._update_check()
@@ -49,7 +51,7 @@ class DriftMonitor:
             self.fast_check = len  # it accepts every text
         elif holder is Holder.CACHE:  # an outdated result must be a miss even after the dict has reported its fields
             self.fast_check = fast_check(self._layout, self._harmless)
-        elif self._warnings < _WARNINGS_MAX:
+        elif self._warnings < _WARNINGS_MAX or not self.has_seen_extra_fields:
             self.fast_check = fast_check(self._layout, self._harmless | self._reported)
         else:
             self.fast_check = len
@@ -60,6 +62,7 @@ class DriftMonitor:
         ignored = self._harmless if is_result else self._harmless | self._reported
         document = stored.load()
         found = list(mismatches(document, self._layout))
+        self.has_seen_extra_fields |= any(one.extra for one in found)
         if all(one.differences <= ignored for one in found):
             return
         try:
@@ -75,6 +78,20 @@ class DriftMonitor:
         except MISFITS:  # the object can't be saved, so nothing can be lost, and the read must still succeed
             return
         self._warn(changes, key)
+
+    def refuse_loss(self, source: Json, saved: Any, key: str) -> None:
+        """Raise 22023 if the document ``saved`` would drop fields of ``source`` because the class lacks them."""
+        document = saved.load() if type(saved) is Json else None
+        found = [confirmed(one, document) for one in mismatches(source.load(), self._layout)]
+        lost = dict.fromkeys(_shown(Change(one, name, None), name) for one in found for name in one.extra)
+        if lost:
+            subject = self._place.subject(key)
+            raise errors.error(
+                errors.INVALID,
+                f"saving {subject} would drop {listed(list(lost))}, which {self._class_name} lacks",
+                hint="add the fields to the class, or migrate the data and read it again; "
+                "to replace the whole value, assign a new object",
+            )
 
     def hint_for_error(self, stored: Json, key: str) -> str | None:
         """Return how to migrate a document that can't be read, if the cause is a renamed or removed field."""

@@ -6,19 +6,22 @@ block runs, a single keeper renews the leases of all its unfinished jobs.
 
 from __future__ import annotations
 
+import asyncio
 import threading
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from datetime import timedelta
+from time import monotonic
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, overload
 
 from kvql import errors
 from kvql._async.connection import AsyncConnection
+from kvql.client.open_blocks import outside_blocks
 from kvql.mapping.async_backend import AsyncBackend
 from kvql.mapping.async_pairs import _fetch  # sync: from kvql.mapping.pairs import _fetch
-from kvql.mapping.queues.leases import LOG, Lease
-from kvql.mapping.queues.table import DONE, EXTEND, GIVE_BACK, JobTable
+from kvql.mapping.queues.leases import LOG, STOP_S, Lease
+from kvql.mapping.queues.table import DONE, GIVE_BACK, RENEW, JobTable
 from kvql.mapping.queues.tasks import AsyncKeeper
 from kvql.mapping.values import V
 from kvql.values import Json
@@ -30,14 +33,16 @@ _ROWS_MAX: Final = 500
 """The number of jobs in one INSERT."""
 _LENGTH_MAX: Final = 500_000
 """The total length of the values in one INSERT. Even at four bytes for each character, they fit into a message."""
+_LOOK_S: Final = 0.002
+_RETURN: Final = "UPDATE {} SET due = now()"
 
 
 class AsyncJobBatch(Sequence["AsyncJob[V]"]):
     """The jobs that ``take_many`` has returned, as a sequence.
 
     ``async with batch:`` keeps renewing the leases of all unfinished jobs. It never finishes a job by itself, so call
-    ``done_many`` or run each job in its own block. When the block ends, the unfinished jobs return to the queue
-    without using up an attempt.
+    ``done_many`` or run each job in its own block. When the block ends, the unfinished jobs return to the queue.
+    Those whose ``value`` you have read use up an attempt, and so do all of them if you haven't read or finished any.
 
     If the block raises an ``Exception``, the unfinished jobs whose ``value`` you have read count as failed. The error
     is then logged, they are scheduled for a retry, and your code continues after the block. If there is no such job,
@@ -51,9 +56,11 @@ class AsyncJobBatch(Sequence["AsyncJob[V]"]):
         self._last_renewal = Lease(lease)
         """Unlike ``_lease``, this begins again only when a renewal has succeeded."""
         self._renewed: set[AsyncJob[V]] = set()
+        self._in_flight: dict[object, set[AsyncJob[V]]] = {}
+        """The jobs of each renewal that has begun but not ended."""
         self._keeper: AsyncKeeper | None = None
         self._lock = threading.RLock()
-        """Protects ``_keeper`` if several threads work on the jobs."""
+        """Protects ``_keeper`` and ``_in_flight`` if several threads work on the jobs."""
 
     def __repr__(self) -> str:
         return f"<batch of {len(self)} jobs of queue {self._table.name!r}>"
@@ -88,20 +95,28 @@ class AsyncJobBatch(Sequence["AsyncJob[V]"]):
         backend = self._table.backend
         if backend.is_in_transaction and e is not None:
             return False  # the transaction will be rolled back, and the leases will expire
-        unfinished = [job for job in self._jobs if not job._is_settled]
+        # a job that was sent to another process may be waiting for its retry, so leave its row alone
+        unfinished = [job for job in self._jobs if not (job._is_settled or job._kvql_was_sent)]
         started = [job for job in unfinished if job._kvql_was_read]
         failed = started if isinstance(e, Exception | SystemExit) else []
         for job in failed:
             await job.__aexit__(kind, e, tb)
+        abandoned = []
+        if e is None:
+            abandoned = started or (unfinished if len(unfinished) == len(self._jobs) else [])
         try:
-            returned = await self._give_back(set(unfinished) - set(failed))
+            await self._give_back(set(unfinished) - set(failed) - set(abandoned))
+            await self._use_up_attempts(abandoned)
         except errors.Error as failure:
             LOG.warning("could not return the unfinished jobs to queue %s: %s", self._table.name, failure)
-        else:
-            if e is None and (count := len(returned.intersection(started))):
-                message = "%s of the jobs in a batch from queue %s were read but not finished, so they will run again"
-                LOG.warning(message, count, self._table.name)
         return bool(failed) and isinstance(e, Exception)
+
+    async def _use_up_attempts(self, jobs: list[AsyncJob[V]]) -> None:
+        """Return jobs that were neither finished nor retried, so that they can't run forever."""
+        returned = await _settle(self._table, _RETURN, jobs, must_hold=False, timeout=None)
+        if returned:
+            message = "%s of the jobs in a batch from queue %s were not finished, so they have used up an attempt"
+            LOG.warning(message, len(returned), self._table.name)
 
     async def _give_back(self, jobs: Collection[AsyncJob[V]]) -> set[AsyncJob[V]]:
         return await _settle(self._table, GIVE_BACK, jobs, must_hold=False, timeout=None)
@@ -118,13 +133,21 @@ class AsyncJobBatch(Sequence["AsyncJob[V]"]):
 
     async def _stop_keeping(self, job: AsyncJob[V]) -> None:
         """Make sure that no renewal will write a job's row. ``_keep`` then resumes the renewal of the other jobs."""
-        self._renewed.discard(job)
-        if not await self._stop_keeper() or self._last_renewal.extend_in_s:
+        with self._lock:
+            self._renewed.discard(job)
+        had_keeper = await self._stop_keeper()
+        ends_s = monotonic() + STOP_S
+        # the renewal may belong to a keeper that another worker is stopping, or to that worker itself
+        while any(job in jobs for jobs in list(self._in_flight.values())):
+            if monotonic() >= ends_s:
+                break
+            await asyncio.sleep(_LOOK_S)
+        if not had_keeper or self._last_renewal.extend_in_s:
             return
         # Stopping the keeper can cancel a renewal, so a steady series of short jobs could prevent all of them.
         self._lease.extend_at_once()
         if not self._table.backend.is_in_transaction:
-            with suppress(errors.Error):  # the next keeper tries again, and logs the error
+            with suppress(errors.Error), outside_blocks():  # the next keeper tries again, and logs the error
                 await self._table.backend.run(self._renew_on)
                 self._lease.begin_again()
 
@@ -138,7 +161,13 @@ class AsyncJobBatch(Sequence["AsyncJob[V]"]):
         return keeper is not None
 
     async def _renew_on(self, connection: AsyncConnection) -> bool:
-        renewed = await _change(connection, self._table, EXTEND, [self._lease.length], list(self._renewed))
+        renewal = object()
+        try:
+            with self._lock:
+                jobs = self._in_flight[renewal] = set(self._renewed)
+            renewed = await _change(connection, self._table, RENEW, [self._lease.length], list(jobs))
+        finally:
+            self._in_flight.pop(renewal, None)
         self._last_renewal.begin_again()
         return bool(renewed)
 

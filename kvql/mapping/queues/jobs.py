@@ -35,10 +35,10 @@ from kvql.mapping.queues.leases import (
     pause_after,
 )
 from kvql.mapping.queues.outages import PAUSE_S, Outage, is_server_outage
-from kvql.mapping.queues.table import DONE, EXTEND, GIVE_BACK, Host, JobTable
+from kvql.mapping.queues.table import DONE, EXTEND, GIVE_BACK, RENEW, Host, JobTable
 from kvql.mapping.queues.threads import Keeper, wait_for_job
 from kvql.mapping.queues.wrapping import unwrapped, wrapped
-from kvql.mapping.values import V, waiting_time
+from kvql.mapping.values import V, check_plain, waiting_time
 from kvql.values import from_python, to_python
 
 T = TypeVar("T")
@@ -49,6 +49,7 @@ _OBJECTS: Final = "specify the class of the values with store.queue(name, type=â
 _OWN: Final = " WHERE id = ? AND tries = ?"
 _DONE: Final = DONE + _OWN
 _EXTEND: Final = EXTEND + _OWN
+_RENEW: Final = RENEW + _OWN
 # after its last try, a job is dead at once
 _POSTPONE: Final = "UPDATE {} SET due = CASE WHEN tries < max_tries THEN now() + ? ELSE now() END"
 _IS_DEAD: Final = " RETURNING tries >= max_tries"
@@ -154,7 +155,7 @@ class Queue(Generic[V]):
         method returns None instead, and an open transaction can continue.
         """
         _check_push_options(max_tries, on_conflict)
-        encoded = self._table.coding.encode(value)
+        encoded = self.__encoded(value)
         pause = checked_delay(delay)
         if not self._exists:
             self._open()
@@ -206,8 +207,13 @@ class Queue(Generic[V]):
         table = self._table
         return table.backend.run(insert_jobs, table.quoted_name, stored, pause, max_tries, bool(on_conflict))
 
+    def __encoded(self, value: V) -> Any:
+        coding = self._table.coding
+        check_plain(value, coding.encode, coding.decode)
+        return coding.encode(value)
+
     def __to_column(self, value: V) -> Any:
-        encoded = self._table.coding.encode(value)
+        encoded = self.__encoded(value)
         try:
             return from_python(wrapped(encoded))
         except errors.DataError as e:
@@ -396,6 +402,8 @@ class Job(Generic[V]):
     """The job's batch, while the batch's block is running."""
     _kvql_was_read = False
     """True once the worker has asked for ``value``, even if it couldn't be decoded."""
+    _kvql_was_sent = False
+    """True once the job has been pickled. Another process may then have finished or retried it."""
 
     def __init__(self, queue: JobTable[Backend], id: int, stored: Any, tries: int, lease: Lease) -> None:
         self.id: Final = id
@@ -411,6 +419,7 @@ class Job(Generic[V]):
 
     def __getstate__(self) -> dict[str, Any]:
         """Leave out the batch, which goes on renewing the lease in this process."""
+        self._kvql_was_sent = True
         return {name: value for name, value in vars(self).items() if name != "_kvql_batch"}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
@@ -562,7 +571,7 @@ class Job(Generic[V]):
             self._keeper = Keeper(self._table.backend, self._lease, self._extend_on)
 
     def _extend_on(self, connection: Connection) -> bool:
-        cursor = self._execute(connection, _EXTEND, (self._lease.length,))
+        cursor = self._execute(connection, _RENEW, (self._lease.length,))
         return cursor.rowcount > 0
 
     def _stop_keeping(self) -> None:

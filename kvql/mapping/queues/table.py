@@ -13,6 +13,8 @@ B = TypeVar("B")
 # The statements for one job or a batch of them, without their WHERE.
 DONE: Final = "DELETE FROM {}"
 EXTEND: Final = "UPDATE {} SET due = now() + ?"
+RENEW: Final = "UPDATE {} SET due = greatest(due, now() + ?)"
+"""An automatic renewal can arrive after a retry, for example from another process, and must not shorten its delay."""
 GIVE_BACK: Final = "UPDATE {} SET due = now(), max_tries = max_tries + 1"
 
 

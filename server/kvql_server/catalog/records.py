@@ -457,6 +457,17 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
         return next((one for one in self.constraints if one.kind == PRIMARY_KEY), None)
 
     @property
+    def has_integer_key(self) -> bool:
+        """Whether each pair's key spells the value of the primary key, which is a single integer column."""
+        key = self.enforced_by_keys
+        if key is None or len(key.columns) != 1:
+            return False
+        from kvql.values.sql_types import named
+
+        types = [named(one.type).name for one in self.fields if one.name == key.columns[0] and one.type]
+        return types in (["int2"], ["int4"], ["int8"])
+
+    @property
     def foreign_keys(self) -> list[Constraint]:
         return [one for one in self.constraints if one.kind == FOREIGN_KEY]
 

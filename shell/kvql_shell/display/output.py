@@ -75,8 +75,6 @@ class Output:
     has_told_formulas: bool = False
     doubt: str | None = None
     """The first notice which meant that an answer may be wrong, since ``--strict`` has last looked."""
-    declared_types: bool = False
-    """Whether the formats for programs show dates as those for people do."""
     announced: Sequence[Notice] = ()
     """The notices about the running statement that were shown before the user confirmed it."""
     file_notices: FileNotices = field(default_factory=FileNotices)
@@ -108,9 +106,9 @@ class Output:
         out = out or self.out
         return cast(TextIO, Escaped(out) if self.form not in PEOPLE and self.out.isatty() else out)
 
-    def shown(self, declared: Sequence[str], rows: Iterable[Row], form: Format) -> Iterable[Row]:
-        """Return rows as a format shows them. ``declared`` has the declared type of each column."""
-        if not any(declared) or not (self.declared_types or form in PEOPLE):
+    def shown(self, declared: Sequence[str], rows: Iterable[Row]) -> Iterable[Row]:
+        """Return rows with their dates as text. ``declared`` has the declared type of each column."""
+        if not any(declared):
             return rows
         from kvql.values.dates import as_texts
 
@@ -178,10 +176,10 @@ class Output:
                 from kvql_shell.display.pager import Pager
 
                 with Pager(self.out, self.pager) as pager:
-                    rows = self.shown(declared, rows, self.form)
+                    rows = self.shown(declared, rows)
                     write_rows(self.form, names, rows, self.stream(pager), self.style, foot)
             else:
-                rows = self.shown(declared, rows, self.form)
+                rows = self.shown(declared, rows)
                 if self.form is Format.CSV and isinstance(statement, _QUERIES):
                     rows = documents.watch(names, rows)
                 form = self.form

@@ -47,7 +47,6 @@ def watched(client: Client, output: Output, interrupt: Interrupt) -> Iterator[Ho
 def _host(runner: Runner) -> Iterator[Host]:
     text, interrupt = runner.text, runner.interrupt
     runner.progress.clear()
-    runner.client.declared_types = runner.output.declared_types
 
     def ask(question: str) -> bool:
         with interrupt.lifted():

@@ -52,16 +52,16 @@ def test_values_come_back_with_their_types(backend):
     assert not backend.get_many(values)
 
 
-def test_taking_over_the_namespace_in_the_location_warns(tmp_path):
+def test_taking_over_the_namespace_in_the_location_is_refused(tmp_path):
     url = f"kvql+file:{tmp_path}?ns=shop"
     backend = kvql.django.Cache(url, {})
     try:
-        with pytest.warns(kvql.ResultWarning, match="namespace shop .* can be evicted"):
+        with pytest.raises(kvql.DataError, match="namespace shop .* could be evicted"):
             backend.set("a", 1)
     finally:
         kvql.django._close(backend._settings)
     with kvql.open(url) as store:
-        assert list(store.values()) == [1]
+        assert not store
 
 
 @pytest.mark.parametrize(("overridden", "called"), [("", ""), ("", "a"), ("a", "a")])

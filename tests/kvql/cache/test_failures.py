@@ -164,7 +164,8 @@ def test_a_long_wait_warns_and_can_be_limited(cache, memoized, monkeypatch):
 
 
 def test_without_a_wait_there_is_no_claim(cache, sql, memoized):
-    assert memoized(cache, name="f", wait=0)(1) == cache["f(1)"]
+    function = memoized(cache, name="f", wait=0)
+    assert function(1) == cache[function.cache_key(1)]
     assert "cache_claims" not in [name for name, *_ in sql("SHOW NAMESPACES")]
 
 

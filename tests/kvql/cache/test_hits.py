@@ -163,10 +163,11 @@ def test_an_ignored_position_behind_a_decorator_counts_and_warns(cache):
     assert [one.filename for one in caught] == [__file__]
 
 
-def test_a_name_keeps_its_keys_behind_a_decorator_and_warns(cache):
-    with pytest.warns(kvql.CacheWarning, match="pass a key="):
-        cache.memoize(name="f")(with_size(lambda size=1: size))()
-    assert list(cache) == ["f(1)"]
+def test_a_name_tells_the_spellings_behind_a_decorator_apart(cache):
+    function = cache.memoize(name="f")(with_size(lambda size=1: size))
+    assert function.cache_key() != function.cache_key(1)
+    function()
+    assert cache.delete("f(1)")
 
 
 @pytest.mark.parametrize(
@@ -205,8 +206,7 @@ def test_a_copy_without_the_records_does_not_give_the_first_results_to_later_cod
 
 def test_a_name_does_not_outlive_its_results(cache, sql):
     cache.memoize(name="profile:ann@example.org")(lambda: 1)()
-    [record] = sql("SELECT key, value FROM cache_memoized")
-    assert "ann@" not in repr(record)
+    assert "cache_memoized" not in [name for name, *_ in sql("SHOW NAMESPACES")]
 
 
 class Proxy:
@@ -287,7 +287,7 @@ def test_a_record_that_is_rolled_back_is_written_again(cache, sql):
 def test_key_chooses_what_identifies_a_call(cache):
     fetch = cache.memoize(name="fetch", key=lambda client: client.host)(Client.fetch)
     assert [fetch(Client(host)) for host in "aba"] == list("aba")
-    assert list(cache) == ["fetch(key='a')", "fetch(key='b')"]
+    assert [key.partition("/")[0] for key in cache] == ["fetch(key='a')", "fetch(key='b')"]
     with pytest.raises(TypeError, match="the result of key= for fetch cannot be a key: an object of type MaskedArray"):
         fetch(Client(np.ma.array([1])))
     for options in ({"key": "host"}, {"key": len, "ignore": "self"}, {"wait": "1s"}):

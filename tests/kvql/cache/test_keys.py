@@ -42,7 +42,7 @@ def key_of(function, *args, **kwargs):
     ("argument", "text"),
     [
         ([12, ("é", None)], r"[12, ('\xe9', None)]"),
-        ({"b": {2, 1}, "a": frozenset()}, "{'a': frozenset(), 'b': set(1, 2)}"),
+        ({"b": {2, 1}, "a": frozenset()}, "dict('b': set(1, 2), 'a': frozenset())"),
         (OrderedDict(b=1, a=2), "collections.OrderedDict(('b', 1), ('a', 2))"),
         (Counter("aa"), "collections.Counter({'a': 2})"),
         (defaultdict(int, a=2), "collections.defaultdict({'a': 2})"),

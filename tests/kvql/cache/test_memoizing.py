@@ -35,29 +35,31 @@ def test_each_call_is_computed_once(cache, memoize, in_transaction):
         assert [add(1, b=2), add(1, b=2), add(1, b=3)] == [3, 3, 4]
     assert calls == [2, 3]
     assert cache.stats() == {"hits": 1, "misses": 2, "evictions": 0}
-    assert dict(cache) == {"f(1, 2)": 3, "f(1, 3)": 4}
+    assert {key.partition("/")[0]: value for key, value in cache.items()} == {"f(1, 2)": 3, "f(1, 3)": 4}
 
 
 def test_a_result_that_arrives_just_before_the_claim_is_used(cache, sql, memoize, monkeypatch):
     try_take = cache._claims.try_take
 
     def after_another_caller(claim):
-        cache["f()"] = "theirs"
+        cache[function.cache_key()] = "theirs"
         return try_take(claim)
 
     monkeypatch.setattr(cache._claims, "try_take", after_another_caller)
-    assert memoize(lambda: "ours")() == "theirs"
+    function = memoize(lambda: "ours")
+    assert function() == "theirs"
     assert sql("SELECT key FROM cache_claims") == []
 
 
 def test_a_waiter_takes_the_result_although_the_claim_remains(cache, memoize, monkeypatch):
     def held_by_another(claim):
-        assert "f()" not in cache, "it still waits for the claim"
-        cache["f()"] = "theirs"
+        assert not cache, "it still waits for the claim"
+        cache[function.cache_key()] = "theirs"
         return False
 
     monkeypatch.setattr(cache._claims, "try_take", held_by_another)
-    assert memoize(lambda: "ours")() == "theirs"
+    function = memoize(lambda: "ours")
+    assert function() == "theirs"
 
 
 def test_nobody_must_wait_for_a_result_that_was_refused_last_time(cache, sql, memoize):
@@ -112,7 +114,8 @@ def test_pickle_keeps_results_that_are_not_plain_data():
 
 def test_one_ignored_parameter_needs_no_list(cache):
     function = cache.memoize(timedelta(milliseconds=1), name="f", ignore="self")(lambda self, x: x)
-    assert function.cache_key(1, 2) == function.cache_key(3, x=2) == "f(_, 2)"
+    assert function.cache_key(1, 2) == function.cache_key(3, x=2)
+    assert function.cache_key(1, 2).startswith("f(_, 2)/")
 
 
 def test_a_wrong_use_is_named(cache):

@@ -74,15 +74,13 @@ def test_find_reads_what_it_can_of_encoded_values():
 
 
 @pytest.mark.parametrize(("condition", "parameters"), [("key = ?", [2]), ("KEY IN ('x', :n)", {"n": 2})])
-def test_find_warns_about_a_key_that_is_compared_with_a_number(store, condition, parameters):
-    with pytest.warns(kvql.ResultWarning, match="compares key with a number") as caught:
-        assert list(store.find(condition, parameters)) == []
-    assert caught[0].filename == __file__
+def test_find_refuses_a_key_that_is_compared_with_a_number(store, condition, parameters):
+    with pytest.raises(kvql.ProgrammingError, match="compares key with a number"):
+        store.find(condition, parameters)
 
 
 def test_other_calls_give_no_warning(store):
     with warnings.catch_warnings(action="error", category=kvql.ResultWarning):
-        store.update(ttl=60)
         store.update({"ttl": 60}, other=1)
         assert len(list(store.find("key = ? AND n = ? AND key.version = 1", ["a", 2]))) == 1
 

@@ -102,17 +102,18 @@ def test_aware_times_come_back_aware(library, column):
 
 @pytest.mark.parametrize("column", ["timestamp", "timestamptz"])
 @pytest.mark.parametrize("library", LIBRARIES)
-def test_a_naive_time_warns_until_its_field_is_declared_naive(library, column):
+def test_a_naive_time_is_refused_until_its_field_is_declared_naive(library, column):
     cls = make(library, at=datetime)
     with kvql.open(":memory:") as first, first.connection() as con:
         con.execute(f"CREATE TABLE things (at {column})")
-        [message] = doubts_of(lambda: first.open("things", type=cls).update(a=cls(at=NAIVE), b=cls(at=NAIVE)))
-        assert "has no time zone" in message
+        with pytest.raises(kvql.DataError, match="has no time zone") as caught:
+            first.open("things", type=cls).update(a=cls(at=NAIVE), b=cls(at=NAIVE))
+        message = caught.value.hint
         suggested = eval(message.partition("declare its type as ")[2])  # noqa: S307 - the hint must work as printed
         declared = make(library, at=suggested | None)
         store = first.open("things", type=declared)
         assert not doubts_of(lambda: store.set("c", declared(at=NAIVE)))
-        assert list(store.values()) == 3 * [declared(at=NAIVE)]
+        assert list(store.values()) == [declared(at=NAIVE)]
 
 
 def test_a_naive_field_rejects_an_aware_time():

@@ -3,15 +3,12 @@
 import json
 from decimal import Decimal
 from functools import partial
-from types import SimpleNamespace
 
 import pytest
 import sqlalchemy as sa
 from alembic.autogenerate import compare_metadata
 from alembic.migration import MigrationContext
 from sqlalchemy.dialects.postgresql import insert
-
-import kvql
 
 ITEMS = sa.Table("items", sa.MetaData(), sa.Column("id", sa.Integer, primary_key=True), sa.Column("data", sa.JSON))
 NUMBER = ITEMS.c.data["n"].as_integer()
@@ -36,33 +33,44 @@ def settings(*constraints, name="settings"):
     return sa.Table(name, sa.MetaData(), *columns, *constraints)
 
 
-@pytest.mark.parametrize(
-    ("options", "locks"), [({}, False), ({"always_lock": True}, True), ({"isolation_level": "READ COMMITTED"}, True)]
-)
-def test_rows_are_locked_at_read_committed_or_on_request(connect, options, locks):
-    with connect(**options) as holder, connect(always_lock=True) as other:
+@pytest.mark.parametrize("options", [{}, {"isolation_level": "READ COMMITTED"}])
+def test_rows_are_locked_at_every_level(connect, options):
+    with connect(**options) as holder, connect() as other:
         holder.execute(ITEMS.insert(), {"id": 1})
         holder.commit()
         holder.execute(sa.select(1))
         holder.execute(ITEMS.select().with_for_update())
-        try:
-            is_free = bool(other.execute(ITEMS.select().with_for_update(nowait=True)).all())
-        except sa.exc.OperationalError:
-            is_free = False
-        assert is_free != locks
+        with pytest.raises(sa.exc.OperationalError):
+            other.execute(ITEMS.select().with_for_update(nowait=True))
 
 
-@pytest.mark.parametrize("is_first", [True, False])
-def test_a_query_that_cannot_lock_keeps_working(connect, is_first):
-    with connect(isolation_level="READ COMMITTED") as con:
+def test_a_query_that_cannot_lock_is_refused(connect):
+    with connect() as con:
         con.exec_driver_sql("CREATE MATERIALIZED VIEW totals AS SELECT 7 AS n")
-        con.commit()
-        if not is_first:
-            con.execute(ITEMS.insert(), {"id": 1})
-        with pytest.warns(kvql.ResultWarning, match="locked no rows"):
-            assert con.scalar(sa.select(sa.table("totals", sa.column("n"))).with_for_update()) == 7
-        con.commit()
-        assert len(con.execute(ITEMS.select()).all()) == (not is_first)
+        with pytest.raises(sa.exc.DBAPIError):
+            con.scalar(sa.select(sa.table("totals", sa.column("n"))).with_for_update())
+
+
+def test_large_integers_are_exact(connect):
+    table = sa.Table("large", sa.MetaData(), sa.Column("data", sa.JSON))
+    number = table.c.data["n"].as_integer()
+    values = [7, 2**53 + 1, 10**20, 10**20 + 1]
+    with connect() as con:
+        table.create(con)
+        con.execute(table.insert(), [{"data": {"n": value}} for value in values])
+        found = con.scalars(sa.select(number).order_by(number)).all()
+        assert (found, set(map(type, found))) == (values, {int})
+        assert con.scalar(sa.select(sa.func.count()).where(number == 10**20)) == 1
+        assert con.scalar(sa.select(number // 2).where(number == 7)) == 3
+
+
+def test_a_key_that_is_left_out_is_null(connect):
+    table = settings(sa.PrimaryKeyConstraint("owner"))
+    with connect() as con:
+        table.create(con)
+        con.execute(table.insert(), {"owner": 1})
+        con.execute(table.insert(), [{"owner": 2, "key": "same"}, {"owner": 3, "key": "same"}])
+        assert con.scalars(sa.select(table.c.key).order_by(table.c.owner)).all() == [None, "same", "same"]
 
 
 def test_a_field_that_cannot_be_converted_is_null(connect):
@@ -150,17 +158,6 @@ def test_a_query_uses_the_index_on_a_converted_field(connect):
             assert "index" in con.exec_driver_sql(f"EXPLAIN {text}", parameters).all()[0][1]
         # This query reuses the cached statement with another key.
         assert con.scalars(sa.select(table.c.id).where(data["m"].as_integer() == -8)).all() == [8]
-
-
-def test_executemany_takes_no_lock_at_the_serializable_level(connect):
-    chosen = sa.select(ITEMS.c.id).where(ITEMS.c.id == sa.bindparam("wanted")).with_for_update()
-    with connect() as con:
-        sent = []
-        execute = con.dialect.do_executemany
-        cursor = SimpleNamespace(connection=con.connection, executemany=lambda text, rows: sent.append(text))
-        compiled = ITEMS.delete().where(ITEMS.c.id.in_(chosen)).compile(con)
-        execute(cursor, str(compiled), [(1,), (2,)], SimpleNamespace(compiled=compiled))
-        assert sent == [str(compiled).replace(" FOR UPDATE /* lock */", "")] != [str(compiled)]
 
 
 def test_a_temporary_table_is_reflected(connect):

@@ -143,8 +143,9 @@ def test_each_pair_of_joins(for_tenant, stores):
     ],
 )
 def test_the_tables_that_a_write_reads(stores, text):
-    with pytest.warns(kvql.ResultWarning, match='on "seen"'):
-        filtered = kvql.filter_tables(kvql.parse_statement(text), lambda _: kvql.parse_expression("tenant = 7"))
+    condition = kvql.parse_expression("tenant = 7")
+    tree = kvql.parse_statement(text)
+    filtered = kvql.filter_tables(tree, lambda table: None if table.namespace.text == "seen" else condition)
     answers = []
     for con, statement in ((stores[0], kvql.unparse(filtered)), (stores[1], text)):
         con.executescript("BEGIN; CREATE TABLE seen (nr int, n int); INSERT INTO seen (nr) VALUES (1), (2), (3), (4)")
@@ -171,15 +172,12 @@ def test_the_condition_must_be_a_tree():
         kvql.filter_tables(ast.Select((ast.Item(ast.Star()),)), lambda _: "tenant = 7")
 
 
-def confined(text, condition="tenant = 7", *, strict=True):
+def confined(text, condition="tenant = 7"):
     tree = kvql.parse_statement(text) if isinstance(text, str) else text
     expression = kvql.parse_expression(condition)
-    return kvql.filter_tables(
-        tree, lambda table: None if table.namespace.text == "shared" else expression, strict=strict
-    )
+    return kvql.filter_tables(tree, lambda table: None if table.namespace.text == "shared" else expression)
 
 
-@pytest.mark.parametrize("strict", [False, True])
 @pytest.mark.parametrize(
     "condition",
     [
@@ -188,7 +186,7 @@ def confined(text, condition="tenant = 7", *, strict=True):
         "nr IN (SELECT orders.nr FROM orders JOIN customers c ON c.id = orders.id AND c.tenant = 7)",
     ],
 )
-def test_the_statement_does_not_capture_the_names_of_the_condition(stores, condition, strict):
+def test_the_statement_does_not_capture_the_names_of_the_condition(stores, condition):
     def by_customer(table):
         return kvql.parse_expression(condition) if table.namespace.text == "orders" else None
 
@@ -199,17 +197,15 @@ def test_the_statement_does_not_capture_the_names_of_the_condition(stores, condi
         "SELECT sum(total) FROM orders o, (SELECT 1 AS id) orders",
         "WITH customers AS (SELECT id, 7 AS tenant FROM customers) SELECT sum(total) FROM orders",
     ):
-        filtered = kvql.filter_tables(kvql.parse_statement(text), by_customer, strict=strict)
+        filtered = kvql.filter_tables(kvql.parse_statement(text), by_customer)
         assert answer(stores[0], filtered)[1] == [(60,)], text
         assert answer(stores[0], kvql.unparse(filtered))[1] == [(60,)], text
 
 
-def test_a_condition_can_only_read_a_with_query_without_strict(stores):
+def test_a_condition_reads_the_table_rather_than_a_with_query(stores):
     text = "WITH customers AS (SELECT 4 AS id, 7 AS tenant) SELECT count(*) FROM orders"
     condition = "id IN (SELECT id FROM customers WHERE tenant = 7)"
     assert answer(stores[0], confined(text, condition))[1] == [(3,)]
-    with pytest.warns(kvql.ResultWarning, match='WITH query "customers" hides a table'):
-        assert answer(stores[0], confined(text, condition, strict=False))[1] == [(1,)]
 
 
 @pytest.mark.parametrize(
@@ -222,7 +218,7 @@ def test_a_condition_can_only_read_a_with_query_without_strict(stores):
         "INSERT INTO orders (nr, tenant) VALUES (10, 7), (11, 7) ON CONFLICT DO NOTHING",
     ],
 )
-def test_a_strict_write_changes_only_the_tenants_rows(stores, text):
+def test_a_write_changes_only_the_tenants_rows(stores, text):
     shared, own, _ = stores
     others = answer(shared, "FROM orders WHERE tenant = 8")
     try:
@@ -255,13 +251,10 @@ UNCONFINED = """
 """
 
 
-def test_whatever_stays_unfiltered_is_reported():
+def test_whatever_cannot_be_filtered_is_refused():
     for tree in (*kvql.parse(UNCONFINED), FutureStatement(ast.Name("t")), list(kvql.parse("FROM t"))):
         with pytest.raises(kvql.NotSupportedError, match="cannot enforce the condition"):
             confined(tree)
-        with pytest.warns(kvql.ResultWarning, match="cannot enforce the condition") as seen:
-            confined(tree, strict=False)
-        assert len(seen) == 1, tree
 
 
 def test_statements_that_need_no_filter_are_unchanged():
@@ -277,8 +270,6 @@ def test_statements_that_need_no_filter_are_unchanged():
 def test_a_parameter_of_the_statement_cannot_choose_the_tenant():
     query = kvql.parse_statement("SELECT * FROM orders WHERE total > ?")
     with pytest.raises(kvql.NotSupportedError, match="named parameters"):
-        kvql.filter_tables(query, lambda _: kvql.parse_expression("tenant = ?"), strict=True)
-    with pytest.warns(kvql.ResultWarning, match="named parameters"):
         kvql.filter_tables(query, lambda _: kvql.parse_expression("tenant = ?"))
-    apart = kvql.filter_tables(query, lambda _: kvql.parse_expression("tenant = ?2"), strict=True)
+    apart = kvql.filter_tables(query, lambda _: kvql.parse_expression("tenant = ?2"))
     assert kvql.unparse(apart).endswith("orders.tenant = ?2 AND total > ?1")

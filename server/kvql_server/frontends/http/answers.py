@@ -89,16 +89,8 @@ class Answer:
     """Whether the content itself shows that the answer is whole."""
 
     def __init__(
-        self,
-        send: Send,
-        caller: Caller,
-        request: Request,
-        *,
-        is_exact: bool,
-        tells_changes: bool = False,
-        declared_types: bool = False,
+        self, send: Send, caller: Caller, request: Request, *, is_exact: bool, tells_changes: bool = False
     ) -> None:
-        self._declared_types = declared_types
         self._tells_changes = tells_changes
         self._send, self._caller, self._is_exact = send, caller, is_exact
         self._connection, scope = Connection.of(request), request.scope
@@ -149,7 +141,7 @@ class Results(Answer):
             await self._write(self._head(result.columns))
             self._results += 1
             if result.columns is not None:
-                declared = [column.declared for column in result.columns] if self._declared_types else []
+                declared = [column.declared for column in result.columns]
                 async for page in pages_of(result):
                     async for rows in _pieces(page, self._caller.work):
                         await self._write(self._rows(list(as_texts(declared, rows)), is_first=not count))

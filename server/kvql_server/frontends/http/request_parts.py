@@ -54,7 +54,6 @@ class Query(msgspec.Struct, forbid_unknown_fields=True):
     format: Literal["json", "ndjson", "csv"] | None = None
     timeout_ms: Annotated[int, msgspec.Meta(ge=0, lt=2**32)] = 0
     changes: bool = False
-    declared_types: bool = False
     application_name: str = ""
     comment: str = ""
 

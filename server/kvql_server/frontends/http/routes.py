@@ -122,12 +122,7 @@ class Site:
             if asked.timeout_ms:
                 work = await caller.begin(timeout_ms=asked.timeout_ms)
             answer = FORMATS[asked.format](
-                send,
-                caller,
-                request,
-                is_exact=asked.values == "exact",
-                tells_changes=asked.changes,
-                declared_types=asked.declared_types,
+                send, caller, request, is_exact=asked.values == "exact", tells_changes=asked.changes
             )
             completed = 0
             try:

@@ -77,6 +77,8 @@ def fill_done(response: pb.Response, result: Result, row_count: int, transaction
         done.committed = result.committed
     if result.of_tables:
         done.of_tables = True
+    if result.last_id is not None:
+        done.last_id = result.last_id
     if transaction_state:
         done.transaction = transaction_state  # type: ignore[assignment]  # at run time, an enum is an int
     if result.notices:

@@ -162,6 +162,7 @@ class Code:
         self.changes = "()"
         """The code for ``Result.changes``."""
         self.of_tables = False
+        self.last_id = "None"
         self.columns: tuple[ResultColumn, ...] | None = None
         self.described: Any = None
         """See ``planned.description``."""
@@ -276,7 +277,7 @@ class Code:
         if "now" in _NAME.findall("\n".join(body)):
             body.insert(0, "now = io.direct.time")
         columns = self.bind(self.columns)
-        rest = f"None, {completed}, 0, [], (), {self.changes}, 0, {self.of_tables}"
+        rest = f"None, {completed}, 0, [], (), {self.changes}, 0, {self.of_tables}, {self.last_id}"
         result = f"Result({columns}, {rows}, {number}, notices, io.direct.revision, {rest})"
         head = f"def run(io, {', '.join(self._parameters.values())}):"
         source = "\n ".join([head, *dict.fromkeys(self._checks), *body, f"return {result}"])

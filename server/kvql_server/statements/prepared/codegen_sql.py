@@ -236,13 +236,15 @@ class Statements(ByKeys):
                     code.unless(f"not {_all_found(deciding, record)}")
                     self._assign(conflicts.updates, made)
             self._put_row()
-            code.add("count += 1")
+            code.add("count += 1", "last_key = k")
             code.add("if e is not None: replaced += 1")
             if returning is not None:
                 code.add(f"{_variables(returning.plan.old)} = None if e is None else k, e")
                 self._returning(returning, Loops(code, self._pairs_max))
         if record.fields:  # the general path reports no values if it has stored none
             code.unless("notices and not count")
+        if record.has_integer_key:
+            code.last_id = "int(last_key) if count else None"
         self._count(inserted="count - replaced", updated="replaced")
         return self._ending(returning, made, "count")
 

@@ -1,6 +1,7 @@
 """``push_many``, ``take_many`` and ``done_many``, in a folder and on a server."""
 
 import asyncio
+import pickle
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -175,7 +176,11 @@ def test_the_block_finishes_no_job_by_itself(store, mail, caplog):
     mail.push_many(range(2))
     with mail.take_many(2) as batch:
         assert values(batch) == [0, 1]
-    assert attempts_left(store) == [5, 5] and "read but not finished" in caplog.text
+    assert attempts_left(store) == [4, 4] and "not finished" in caplog.text
+    for _ in range(4):
+        with mail.take_many(2) as batch:
+            assert batch
+    assert mail.count() == 1  # a job on its last attempt is taken alone
 
 
 def test_an_exception_fails_only_the_started_jobs(store, mail):
@@ -257,3 +262,29 @@ def test_a_job_that_cannot_be_decoded_uses_up_an_attempt(store, mail, given, lef
 def test_a_huge_count_takes_all_the_jobs(mail):
     mail.push_many([1, 2])
     assert values(mail.take_many(10**30)) == [1, 2]
+
+
+def test_a_batch_leaves_the_delay_of_a_job_that_another_process_has_retried(tmp_path):
+    with kvql.open(tmp_path) as store:
+        queue = store.queue("mail")
+        queue.push(1)
+        with queue.take_many(1) as batch:
+            copy = pickle.loads(pickle.dumps(batch[0]))  # noqa: S301 - the test has just pickled it
+            copy.retry(delay=3600)
+            copy._table.store.close()
+            store._kvql_backend.run(batch._renew_on)
+        with store.connection() as con:
+            assert con.execute("SELECT due > now() + 59m FROM mail").fetchall() == [(True,)]
+
+
+@pytest.mark.long
+def test_take_many_takes_any_job_that_push_accepts(tmp_path):
+    jobs = ["small", "x" * 5_000_000, {"text": "y" * 5_000_000}, None]
+    with kvql.open(tmp_path, max_value_bytes="16MB") as store:
+        queue = store.queue("mail")
+        for job in jobs:
+            queue.push(job)
+        taken = []
+        while batch := queue.take_many(4):
+            taken += [job.value for job in batch]
+    assert taken == jobs

@@ -137,7 +137,7 @@ def test_the_export_of_a_query_keeps_json_and_intervals(port, con, tmp_path, que
     con.execute("ALTER TABLE docs ADD span interval")
     con.execute("UPDATE docs SET span = (ARRAY['36:00:00', '1 mon -1 days +02:00:00', '2 days'])[id % 4]::interval")
     spans = firsts(con, "SELECT span::text FROM docs ORDER BY id")
-    with port.connect(files=tmp_path, declared_types=True) as own:
+    with port.connect(files=tmp_path) as own:
         own.executescript(f"USE docs; EXPORT ({query}) TO {file}; DELETE FROM docs; IMPORT FROM {file}")
     assert stored(con) == TEXTS
     assert "36:00:00" in spans and firsts(con, "SELECT span::text FROM docs ORDER BY id") == spans

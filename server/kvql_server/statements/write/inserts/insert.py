@@ -110,12 +110,16 @@ async def _insert_all(
     if isinstance(rows, Selected) and writes_all and not (transaction.is_block or transaction.writes.is_spilled):
         transaction.writes.foresee(rows.held_rows, rows.held_bytes)
     updated = 0
+    last_key = None
     async for page in rows.pages():
         keys, olds = await applier.insert(page, conflicts, default)
         if command.separate_rows and record.foreign_keys:
             await _check_separately(transaction, call, namespace, record, list(keys))
         updated += len(olds) - olds.count(None)
+        last_key = keys[-1] if keys else last_key
     result = applier.result()
+    if last_key is not None and record.has_integer_key:
+        result.last_id = int(last_key)
     await conflicts.check_names(updated)
     return result
 

@@ -173,7 +173,6 @@ export async function query(text, { params, namespace, signal, onRows, most = RO
     values: "exact",
     format: "ndjson",
     changes: true,
-    declared_types: true,
     application_name: APPLICATION,
   });
   const results = [];
