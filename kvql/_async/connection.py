@@ -179,13 +179,14 @@ class AsyncConnection:
     def last_revision(self) -> int | None:
         """The revision of this connection's most recent commit, for use with ``RESTORE REVISION``.
 
-        It is None until the first commit, and reads don't change it. If the latest write changed nothing, or hasn't
-        been committed yet, this raises an error (55000), so that you can't undo an earlier commit by mistake.
+        It is None until the first commit, and reads don't change it. If the latest write changed nothing, or is
+        still waiting for ``commit()`` without a BEGIN or a block, this raises an error (55000), so that you can't undo
+        an earlier commit by mistake.
 
         Tasks that share a connection also share this value. For a single statement, prefer ``Cursor.revision``.
         """
         lane = self._client._lane
-        if lane.has_written and lane.transaction != "none":
+        if lane.has_written and lane.is_implicit and lane.transaction != "none" and not self._is_in_block:
             message = "the latest write has no revision, because it has not been committed"
             raise errors.error(errors.NOT_READY, message, hint="call commit() first, or undo it with rollback()")
         if lane.last_commit.unchanged_at == lane.last_commit.revision:

@@ -114,13 +114,14 @@ class Function:
     def cache_key(self, /, *args: Any, **kwargs: Any) -> str:
         """Return the key of a call."""
         try:
-            return self.key(args, kwargs)
+            return self.keys.for_deleting(self.key(args, kwargs))
         except errors.Error:
             if self.backend.holds_connection:
                 raise
         # the store is closed or away, so assume that the names have had no other meaning
         has_suffix = not self._may_be_first
-        return self.keys.of(args, kwargs, None, self._identity.suffix if has_suffix else "")
+        suffix = (self._identity.suffix if has_suffix else "") + self._reassigned()
+        return self.keys.for_deleting(self.keys.of(args, kwargs, None, suffix))
 
     def register(self) -> None:
         """Write the record ahead of the first call. In a transaction, that write could cause a conflict."""
@@ -182,7 +183,7 @@ class Function:
             self.warn("identity", f"{message}; pass name=, or ask for the READ privilege on {records.table}")
         elif identity.capture is not None and records.is_new_capture(identity.capture):
             message = f"the data that {name} or its decorators have captured differs from the previous run"
-            remedy = "if the results don't depend on it, as with a rate limiter's clock, pass name= to memoize"
+            remedy = "if that data is a decorator's clock, as in a rate limiter, pass name= to memoize"
             self.warn("capture", f"{message}, so the results of that run aren't used; {remedy}")
         self.is_checked = True
 

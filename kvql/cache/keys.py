@@ -7,6 +7,7 @@ proven. There, each further *spelling* of a call gets a key of its own, below th
 from __future__ import annotations
 
 import inspect
+import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
@@ -71,12 +72,17 @@ class CallKeys:
         key = f"{self.name}({arguments})"
         if len(key) > LENGTH_MAX:
             key = f"{key[: LENGTH_MAX // 2]}#{digest(key)}"
+        below = self._version
+        if self._has_spellings and (spelling := self._spelling(args, kwargs)):
+            below = digest(below + repr(spelling))[:24]
+        return f"{key}{suffix}{SPELLING}{below}" if below else key + suffix
+
+    def for_deleting(self, key: str) -> str:
+        """Return a key that stands for all spellings and versions. Reads need a plain ``str`` for their fast path."""
         if not (self._has_spellings or self._version):
-            return key + suffix
-        spelling = self._spelling(args, kwargs) if self._has_spellings else []
-        below = digest(self._version + repr(spelling))[:24] if spelling else self._version
-        spelt = SpeltKey(f"{key}{suffix}{SPELLING}{below}" if below else key + suffix)
-        spelt.usual = key + suffix
+            return key
+        spelt = SpeltKey(key)
+        spelt.usual = re.sub(SPELLING + "[0-9a-f]{24}$", "", key)
         return spelt
 
     def _by_position(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> list[Any] | None:

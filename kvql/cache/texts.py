@@ -43,6 +43,10 @@ class Shape(NamedTuple):
     """Whether this is a named tuple that its module does not have, such as a row."""
 
 
+class _Fields(dict[str, Any]):
+    """The fields of a model, whose order is fixed by its class."""
+
+
 Shows = Callable[[Shape], bool] | None
 
 
@@ -69,12 +73,13 @@ def text_of(value: Any, shows: Shows = None, with_models: bool = False) -> str:
         return f"({listed(value, shows, with_models)})"
     if kind is list:
         return f"[{listed(value, shows, with_models)}]"
-    if kind is dict:
+    if kind is dict or kind is _Fields:
         pairs = [
             f"{text_of(key, shows, with_models)}: {text_of(item, shows, with_models)}" for key, item in value.items()
         ]
-        # The order counts. Older releases sorted the pairs and used braces, so their results must not be found.
-        return f"dict({', '.join(pairs)})" if len(pairs) > 1 else "{" + "".join(pairs) + "}"
+        if kind is _Fields or len(pairs) < 2:
+            return "{" + ", ".join(sorted(pairs)) + "}"
+        return f"dict({', '.join(pairs)})"  # older releases ignored the order, so their results must not be found
     if kind is set or kind is frozenset:
         return f"{kind.__name__}({', '.join(sorted([text_of(item, shows, with_models) for item in value]))})"
     name = _class_name(kind)
@@ -130,7 +135,7 @@ def _parts_of_pydantic(value: Any) -> list[Any]:
         # a function can tell a default from the same value, for example with ``exclude_unset``
         unset = sorted(fields.keys() - value.model_fields_set)
         rest = {"extra": value.model_extra, "private": value.__pydantic_private__, "unset": unset}
-        return [fields, *[(name, part) for name, part in rest.items() if part]]
+        return [_Fields(fields), *[(name, part) for name, part in rest.items() if part]]
     package = kind.__module__.partition(".")[0]
     if package in ("pydantic", "pydantic_core"):
         if hasattr(value, "get_secret_value"):  # keys can be listed

@@ -76,9 +76,9 @@ class Traits:
         return digest(repr((self.codes, self.data)))
 
     def attributes(self) -> list[str | None]:
-        """Return the texts of the unknown objects' immutable attributes, such as a client's host."""
+        """Return the texts of the unknown objects' immutable attributes, such as a host, but not of clocks."""
         values = [value for one in self.unknown for value in list(getattr(one, "__dict__", {}).values())]
-        return [exact_text(value) for value in values if isinstance(value, Hashable)]
+        return [exact_text(value) for value in values if isinstance(value, Hashable) and not _has_current_time(value)]
 
     def matches(self, other: Traits) -> bool:
         return self._bodies == other._bodies and list(map(id, self.objects)) == list(map(id, other.objects))

@@ -107,7 +107,7 @@ class WholeServer(RuleBasedStateMachine):
         try:
             connection.execute(f"USE {operation.space}")
             cursor = connection.execute(operation.whole(), list(operation.parameters))
-            self.answered_at = cursor.revision
+            self.answered_at = cursor._result.revision  # ``cursor.revision`` is None after an uncommitted write
             if cursor.description is None:
                 return cursor.rowcount
             return fetched(cursor)

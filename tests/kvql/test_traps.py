@@ -92,10 +92,12 @@ def test_a_write_that_changes_nothing_has_no_revision(target):
         assert con.executemany(delete, [["a"], ["missing"]]).revision == con.last_revision > revision
         assert con.executemany(delete, []).revision is None
         con.execute("PUT a 1")
-        with con.transaction():
-            assert con.execute(delete, ["missing"]).revision is None
-            with pytest.raises(kvql.Error, match="not been committed"):
-                assert con.last_revision
+        con.autocommit = False
+        assert con.execute(delete, ["missing"]).revision is None
+        with pytest.raises(kvql.Error, match="not been committed"):
+            assert con.last_revision
+        con.commit()
+        con.autocommit = True
         with pytest.raises(kvql.Error, match="changed nothing"):
             assert con.last_revision
         with pytest.raises(kvql.Error):

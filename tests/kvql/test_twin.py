@@ -252,7 +252,7 @@ async def test_a_cancelled_beginning_or_end_leaves_no_open_lane(target: dict[str
     async with kvql.aio.connect(**target) as con, kvql.aio.connect(**target) as other:
         for what in ("begin", "end"):
             attempts = con.transaction()
-            tx = await attempts.__aenter__() if what == "end" else None
+            tx = await asyncio.create_task(attempts.__aenter__()) if what == "end" else None
             task = asyncio.create_task(tx.rollback() if tx is not None else attempts.__aenter__())
             for _ in range(turns):
                 await asyncio.sleep(0)

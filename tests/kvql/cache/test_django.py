@@ -56,7 +56,7 @@ def test_taking_over_the_namespace_in_the_location_is_refused(tmp_path):
     url = f"kvql+file:{tmp_path}?ns=shop"
     backend = kvql.django.Cache(url, {})
     try:
-        with pytest.raises(kvql.DataError, match="namespace shop .* could be evicted"):
+        with pytest.raises(kvql.DataError, match=r"namespace shop .* could be evicted"):
             backend.set("a", 1)
     finally:
         kvql.django._close(backend._settings)

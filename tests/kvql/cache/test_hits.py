@@ -244,23 +244,20 @@ def test_stored_bytes_are_never_unpickled(program):
     assert program(source, "f") == program(source, "f", pickle=True) == (download, 0)
 
 
-def test_a_name_for_other_code_warns_once(program):
+def test_a_name_for_other_code_has_other_results(program):
     program("def f(): return 1", "f")
-    with pytest.warns(kvql.CacheWarning, match="last used with different code"):
-        assert program("def f(): return 2", "f") == (1, 1)
-    assert program("def f(): return 2", "f") == (1, 1)
+    assert [program("def f(): return 2", "f") for _ in range(2)] == [(2, 0), (2, 1)]
 
 
-def test_a_name_and_a_key_keep_the_hits_if_captured_data_differs_in_each_run(program):
-    source = "def outer(clock):\n def f(): return len(clock)\n return f\nf = outer([%d])"
-    assert [program(source % now, "f", key=lambda: 0) for now in range(3)] == [(1, 0), (1, 1), (1, 1)]
+def test_a_name_and_a_key_do_not_hide_captured_data(program):
+    source = "def outer(data):\n def f(): return data[0]\n return f\nf = outer([%d])"
+    assert [program(source % n, "f", key=lambda: 0) for n in (1, 2, 1)] == [(1, 0), (2, 0), (1, 1)]
 
 
 def test_two_objects_that_each_open_the_cache(tmp_path):
-    with pytest.warns(kvql.CacheWarning, match="whether the Client"):
-        for host in ("live", "test"):
-            with kvql.Cache(tmp_path) as cache:
-                assert cache.memoize()(Client(host).fetch)() == host
+    for host in ("live", "test"):
+        with kvql.Cache(tmp_path) as cache:
+            assert cache.memoize(key=lambda: 0)(Client(host).fetch)() == host
 
 
 def test_locks_and_the_cache_raise_no_doubt(cache):

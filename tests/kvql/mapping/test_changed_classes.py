@@ -306,14 +306,11 @@ async def test_asyncio(target):
         assert 'UPDATE "mail" SET job.' in doubts_of(lambda: job.value)[0]
 
 
-def test_a_memoized_result_with_other_fields_is_a_miss(tmp_path):
-    calls = []
-    for cls, result in [(OLD, OLD(1, "a")), (NEW, NEW(1, "b")), (NEW, NEW(1, "b"))]:
-        with kvql.Cache(tmp_path, type=cls) as cache, warnings.catch_warnings():
-            warnings.simplefilter("error", kvql.ResultWarning)
-            warnings.simplefilter("ignore", kvql.CacheWarning)  # the named function has captured other data
-            assert cache.memoize(name="f")(lambda result=result: calls.append(1) or result)() == result
-    assert len(calls) == 2
+def test_a_memoized_result_with_other_fields_is_a_miss(tmp_path, monkeypatch):
+    for cls, result, expected in [(OLD, OLD(1, "a"), "a"), (NEW, NEW(1, "b"), "b"), (NEW, NEW(1, "c"), "b")]:
+        monkeypatch.setattr(kvql, "next_result", result, raising=False)  # memoize doesn't look at globals
+        with kvql.Cache(tmp_path, type=cls) as cache:
+            assert cache.memoize(name="f")(lambda: kvql.next_result)() == cls(1, expected)
 
 
 @pytest.mark.parametrize("outer", LIBRARIES)
