@@ -66,4 +66,4 @@ class Export(Node):
     options: tuple[Option, ...] = ()
     query: Select | None = None
     is_copy: bool = False
-    """Whether it is written ``COPY table TO``, which can leave out the key."""
+    """Whether it is written ``COPY … TO``, which doesn't escape formulas and can leave out the key."""

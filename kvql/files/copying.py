@@ -37,7 +37,7 @@ def with_object(option: ast.Option) -> ast.Option:
 def as_import(statement: ast.Import) -> ast.Import:
     """Return the statement with the options as IMPORT spells them."""
     given = [with_object(option) for option in canonical(statement.options)]
-    if not any(one.name.text == "strict" for one in given):
+    if not any(one.name.text in ("strict", "ignore_errors") for one in given):
         given.append(ast.Option(ast.Name("strict"), ast.Literal(True)))
     translated: ast.Import = changed(statement, options=tuple(given))
     return translated
@@ -59,12 +59,16 @@ def with_cells(chosen: Options, statement: ast.Import, form: str, source: Source
     """Return the options that read the cells as PostgreSQL does, if the statement names one of its formats."""
     word = _format_word(statement)
     is_ours = form not in (formats.CSV, formats.TSV) or chosen.delimiter == ALIGNED
+    # EXPORT protects its texts against spreadsheets, and ends its lines with CRLF. COPY TO does neither.
+    is_chosen = any(one.name.text == "escape_formulas" for one in statement.options)
+    head = source.head()
+    if not is_chosen and b"\n" in head and not head.partition(b"\n")[0].endswith(b"\r"):
+        chosen = replace(chosen, escape_formulas=False)
     if is_ours or not (word == TEXT_CELLS or (word == CSV_CELLS and chosen.placement)):
         return chosen
     if word == TEXT_CELLS and (chosen.quote is not None or chosen.escape is not None):
         raise errors.error(errors.NOT_SUPPORTED, "COPY quote and escape are available only in CSV mode")
-    # EXPORT writes the keys first, and protects its texts against spreadsheets
-    unescapes = any(one.name.text == "escape_formulas" for one in statement.options) or _EXPORTED(source.head())
+    unescapes = is_chosen or _EXPORTED(head)
     return replace(chosen, cells=word, escape_formulas=chosen.escape_formulas and bool(unescapes))
 
 

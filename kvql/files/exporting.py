@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import os
 import tempfile
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final, TextIO
@@ -23,7 +23,7 @@ from kvql.files.spool import Batch, Spool, batches
 from kvql.files.writers import bare
 from kvql.language.names import KEY, VALUE, counted, listed, part, short, sql_table
 from kvql.result import Notice, Result, ResultColumn
-from kvql.values import Type, as_json, dates
+from kvql.values import Type, dates
 
 if TYPE_CHECKING:
     from kvql.files.writers.fields import TableWriter
@@ -40,6 +40,10 @@ def export_file(host: Host, statement: ast.Export, source: str | None) -> Report
     chosen, destination = options.read(statement.options, _OPTIONS), Destination(host, statement.path)
     form = _format(statement, destination.name)
     options.check_used(statement.options, results.OPTIONS.get(form, ()), form)
+    if statement.is_copy and not (
+        chosen.escape_formulas and "escape_formulas" in map(options.name_of, statement.options)
+    ):
+        chosen = replace(chosen, escape_formulas=False, line_end="\n")  # COPY writes for other databases
     if chosen.layout not in (None, "members") or (chosen.layout and chosen.bare):
         raise errors.error(
             errors.INVALID, "EXPORT only supports layout = 'members', which cannot be combined with the bare option"
@@ -248,8 +252,9 @@ class _Export:
             columns = result.columns or ()
             if (error := bare.refusal([column.name for column in columns], "the bare option")) is not None:
                 raise error
-            rows: Iterable[tuple[Any, ...]] = chain.from_iterable(self._pages(result.rows))
-            rows = dates.as_texts([column.declared for column in columns], rows)
+            rows = dates.as_texts(
+                [column.declared for column in columns], chain.from_iterable(self._pages(result.rows))
+            )
             yield (row[-1] for row in rows)
 
     @contextmanager
@@ -303,14 +308,6 @@ class _Export:
         columns = self._description.json_columns
         spell = self._spelling
         return [(key, json_columns.respelt(row, columns, spell), end) for key, row, end in page] if columns else page
-
-    def _respelt_cells(self, positions: Sequence[int], row: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Spell the strings in the JSON columns of a result's row."""
-        cells = list(row)
-        for at in positions:
-            if type(cells[at]) is str:
-                cells[at] = json.loads(self._spelling(as_json(cells[at])))
-        return tuple(cells)
 
     def _batches(self, pages: Iterator[list[tuple[Any, ...]]]) -> Iterator[Batch]:
         for page in pages:
@@ -368,10 +365,8 @@ class _Export:
             rows = map(cells, chain.from_iterable(self._pages(result.rows)))
             self._write_result(path, (result.columns or ())[: len(names)], rows)
 
-    def _write_result(self, path: str, columns: Sequence[ResultColumn], rows: Iterator[tuple[Any, ...]]) -> None:
-        positions = [at for at, column in enumerate(columns) if column.declared in ("json", "jsonb")]
-        if positions:
-            rows = map(partial(self._respelt_cells, positions), rows)
+    def _write_result(self, path: str, columns: Sequence[ResultColumn], rows: Iterable[tuple[Any, ...]]) -> None:
+        rows = json_columns.as_cells([column.declared for column in columns], rows, self._spelling)
         self.notices += results.write(path, self._form, self._options, columns, rows)
 
     def _write_script(self, pages: Iterator[list[tuple[Any, ...]]], file: TextIO) -> None:
@@ -404,9 +399,8 @@ class _Export:
 
             # the program behind a pipe relies on the columns key and value
             escapes, may_flatten = self._options.escape_formulas, not destination.is_pipe
-            table = TableWriter(
-                file, DIALECTS[self._form], self._description.fields, escapes=escapes, may_flatten=may_flatten
-            )
+            dialect = DIALECTS[self._form]._replace(line_end=self._options.line_end)
+            table = TableWriter(file, dialect, self._description.fields, escapes=escapes, may_flatten=may_flatten)
             table.write(pairs, spool)
         self._table = table
         if table.formulas.count:

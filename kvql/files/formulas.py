@@ -1,7 +1,10 @@
 """Keep a spreadsheet from running a text of a CSV file as a formula.
 
 EXPORT puts an apostrophe before such a text, and before a text that already looks escaped. IMPORT removes exactly this
-apostrophe, so every text comes back as it was. The signs are those of OWASP's page "CSV Injection".
+apostrophe, so every text comes back as it was. A text such as ``-12.5`` or ``+49 170 1234567`` can't call anything, so
+it isn't escaped. Exports of 0.10 have an apostrophe there too, which IMPORT still removes.
+
+The signs are those of OWASP's page "CSV Injection".
 """
 
 from __future__ import annotations
@@ -12,12 +15,13 @@ from typing import Final
 from kvql.support.patterns import lazy_pattern
 
 SIGNS: Final = "=+-@\t\r\n＝＋－＠"
+_HARMLESS: Final = "0123456789 +-.,()"
 _FORMULA: Final = lazy_pattern(f"'*[{re.escape(SIGNS)}]")
 
 
 def is_formula(text: str) -> bool:
     """Return whether a text needs an apostrophe."""
-    return _FORMULA.match(text) is not None
+    return _FORMULA.match(text) is not None and bool(text.strip(_HARMLESS))
 
 
 def unescaped(cell: str) -> str:

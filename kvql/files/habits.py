@@ -25,7 +25,6 @@ _RATIO_OF_COUNTS: Final = Notice(
     "to keep the fraction, add ::numeric after the second count; to drop it, use div(a, b) instead of a / b",
 )
 _COUNTS: Final = ("count", "count_if", "countif")
-_BOOLEAN_WORDS: Final = frozenset({"true", "false", "t", "f", "yes", "no", "y", "n"})
 _WORD_PATTERN: Final = re.compile(r"%?[a-z][a-z ]{2,}%?")
 
 
@@ -39,13 +38,6 @@ def habit_notices(statement: ast.Statement, files: Sequence[DataFile], used: set
         if _overlooks_empty_strings(statement, name):
             message = f'column {short(name)} contains empty strings (""), which are not NULL'
             yield Notice(message, f"to treat them as NULL, write nullif({sql_path([name])}, '')")
-    for operand in _compared_with_booleans(statement):
-        for name in sorted(used):
-            if _is_column(operand, name) and (word := _boolean_word(files[0], name)) is not None:
-                from kvql.printer import unparse  # most statements get no hint, and shouldn't have to load the printer
-
-                message = f"column {short(name)} contains strings such as {quote(word)}, which are not booleans"
-                yield Notice(message, f"to convert them, write TRY_CAST({unparse(operand)} AS boolean)")
     for like in found(statement, ast.Like):
         match like:
             case ast.Like(operand, ast.Literal(str(pattern)), escape=None, insensitive=False):
@@ -97,27 +89,6 @@ def _overlooks_empty_strings(statement: ast.Statement, name: str) -> bool:
             case ast.IsTest(operand, ast.TestKind.NULL) | ast.Call("count" | "coalesce" | "ifnull", (operand, *_)):
                 tests_null |= _is_column(operand, name)
     return tests_null
-
-
-def _compared_with_booleans(statement: ast.Statement) -> Iterator[ast.Expression]:
-    """Yield the operands that a statement compares with TRUE or FALSE."""
-    for node in statement.walk():
-        match node:
-            case (
-                ast.Compare(_, operand, ast.Literal(bool()))
-                | ast.Compare(_, ast.Literal(bool()), operand)
-                | ast.In(operand, (ast.Literal(bool()), *_))
-                | ast.IsTest(operand, ast.TestKind.TRUE | ast.TestKind.FALSE)
-            ):
-                yield operand
-
-
-def _boolean_word(file: DataFile, name: str) -> str | None:
-    """Return a string such as ``'Yes'`` from the first piece of a column. DuckDB reads such columns as booleans."""
-    if not file.pieces or name not in file.names or file.types.get(name, "text") != "text":
-        return None
-    strings = (value for value in file.pieces[0].values(name) if isinstance(value, str))
-    return next((string for string in strings if string.lower() in _BOOLEAN_WORDS), None)
 
 
 def _misses_capitals(pattern: str, file: DataFile, name: str) -> bool:

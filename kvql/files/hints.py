@@ -23,6 +23,18 @@ class Clause(NamedTuple):
     value: Any
     option: str = ""
     has_verb: bool = True
+    also: tuple[Clause, ...] = ()
+    """Further options that go into the same WITH clause."""
+
+    @property
+    def options(self) -> list[Clause]:
+        """This option and the further ones. Those that set the same option for different columns are merged."""
+        merged: dict[str, Clause] = {}
+        for clause in (self, *self.also):
+            first = merged.setdefault(clause.option, clause)
+            if isinstance(first.value, dict) and isinstance(clause.value, dict):
+                merged[clause.option] = first._replace(value=first.value | clause.value)
+        return list(merged.values())
 
     @property
     def value_text(self) -> str:
@@ -36,7 +48,8 @@ class Clause(NamedTuple):
 
     def __str__(self) -> str:
         verb = "add " if self.has_verb else ""
-        operand = f"({self.option} = {self.value_text})" if self.option else self.value_text
+        settings = ", ".join([f"{one.option} = {one.value_text}" for one in self.options])
+        operand = f"({settings})" if self.option else self.value_text
         return f"{verb}{self.keyword} {operand}"
 
 
@@ -85,3 +98,15 @@ def join_hints(hints: Iterable[str | None], separator: str = "; ") -> str:
 
 def clauses_in(hint: str | None) -> list[Clause]:
     return [part for part in hint.parts if isinstance(part, Clause)] if isinstance(hint, FileHint) else []
+
+
+def also_with(hint: str, further: Iterable[Clause]) -> str:
+    """Return a hint in which each suggested WITH clause also has the ``further`` options."""
+    if not isinstance(hint, FileHint):
+        return hint
+    extra = tuple(further)
+    parts = list(hint.parts)
+    for at, part in enumerate(parts):
+        if isinstance(part, Clause) and part.option not in ("skip", "header"):  # these change all the columns
+            parts[at] = part._replace(also=(*part.also, *extra))
+    return FileHint(*parts)

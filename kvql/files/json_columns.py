@@ -6,7 +6,7 @@ value gets through in its exact spelling: U+0000, followed by its JSON text (``d
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Final, TypeAlias
 
 import msgspec
@@ -15,6 +15,7 @@ from kvql import errors
 from kvql.values import Json, as_json
 from kvql.values.json_text import EXACT_MARK, STORED_NULL, is_object, is_read_as_json
 
+Row: TypeAlias = tuple[Any, ...]
 Spelling: TypeAlias = Callable[[str], str]
 """Gets the JSON text of a member that is neither an object, an array nor NULL, and returns the text to write."""
 _STORED_NULL: Final = as_json(STORED_NULL)
@@ -72,6 +73,20 @@ def respelt(row: Any, columns: Collection[str], spell: Spelling) -> Any:
         return row
     members = _members(row.text) | {name: msgspec.Raw(piece) for name, piece in changed.items()}
     return Json(msgspec.json.format(msgspec.json.encode(members), indent=0).decode())
+
+
+def as_cells(declared: Sequence[str], rows: Iterable[Row], spell: Spelling = as_cell) -> Iterable[Row]:
+    """Spell the strings in the JSON columns of a result. ``declared`` has the type of each column."""
+    positions = [at for at, kind in enumerate(declared) if kind in ("json", "jsonb")]
+
+    def respelled(row: Row) -> Row:
+        cells = list(row)
+        for at in positions:
+            if type(cells[at]) is str:
+                cells[at] = _string(spell(as_json(cells[at])))
+        return tuple(cells)
+
+    return map(respelled, rows) if positions else rows
 
 
 def _is_read_as_json(piece: str) -> bool:

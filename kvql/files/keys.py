@@ -31,10 +31,12 @@ class Pairs(NamedTuple):
     page: Page
     rows: Sequence[int]
     """The indexes that the rows have in the page."""
+    before: int = 0
+    """The number of rows in earlier pages."""
 
     def part(self, start: int, end: int) -> Pairs:
         values = self.values.part(start, end) if type(self.values) is ObjectColumns else self.values[start:end]
-        return Pairs(self.keys and self.keys[start:end], values, self.page, self.rows[start:end])
+        return Pairs(self.keys and self.keys[start:end], values, self.page, self.rows[start:end], self.before)
 
     def origin(self, at: int) -> Origin:
         return self.page.origin(self.rows[at])

@@ -27,9 +27,9 @@ _REPLACEMENTS: Final[dict[tuple[str, str], tuple[str, str | bool]]] = {
     ("all_varchar", "true"): ("types", "text"),
     ("escape", '"'): ("escape", ""),  # quotes are doubled, which needs no escape character
     ("ignore_errors", "false"): ("strict", True),
-    ("ignore_errors", "true"): ("strict", False),
-    ("on_error", "ignore"): ("strict", False),
+    ("on_error", "ignore"): ("ignore_errors", True),
     ("on_error", "stop"): ("strict", True),
+    ("strict", "false"): ("ignore_errors", True),
 }
 _DEFAULTS: Final = frozenset(
     {("all_varchar", "false"), ("auto_detect", "true"), ("sample_size", "-1"), ("union_by_name", "true")}
@@ -39,7 +39,7 @@ _SWITCHES: Final = {"1": "true", "on": "true", "0": "false", "off": "false"}
 HINTS: Final = {
     "all_varchar": "use all_varchar = true, or omit the option",
     "columns": 'give each column a name and a type, as in columns = {"id": "integer", "city": "text"}',
-    "ignore_errors": "ignore_errors must be true or false, and only applies when reading a file",
+    "ignore_errors": "ignore_errors only applies when reading a file",
     "sample_size": "omit the option, because types are always detected from the whole file",
     "strict_mode": "to accept rows with missing cells, use fill = true",
     "union_by_name": "omit the option, because the columns of several files are always matched by name",

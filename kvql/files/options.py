@@ -60,6 +60,9 @@ class Options:
     path: tuple[str, ...] | None = None
     sheet: str | int | None = None
     strict: bool = False
+    ignore_errors: bool = False
+    start_line: int = 0
+    start_row: int = 0
     escape_formulas: bool = True
     bare: bool = False
     quote: str | None = None
@@ -80,10 +83,14 @@ class Options:
     """The lower-case names of the columns that a query needs as strings, even if they contain numbers."""
     is_for_query: bool = False
     """Whether the request names the columns that are times, so that their cells need not be converted."""
+    date_columns: frozenset[str] = frozenset()
+    """The lower-case names of the columns whose type is ``date``. They keep the day of a time with an offset."""
     placement: Placement | None = None
     """Set by COPY. It is not an option of the language."""
     cells: str = ""
     """Set by COPY: ``CSV_CELLS`` or ``TEXT_CELLS``. If it is empty, the cells are read as IMPORT reads them."""
+    line_end: str = "\r\n"
+    """COPY TO writes LF, as PostgreSQL does. That also tells its exact cells from the escaped ones of EXPORT."""
     row_length_max: int = ROW_LENGTH_MAX
     """IMPORT raises it for a namespace with large values. It is not an option of the language."""
 
@@ -99,6 +106,10 @@ class Options:
     def type_of(self, name: str) -> Type | None:
         """Return the type that the option ``types`` gives a column."""
         return _entry(self.types, name, ()) or self.types.get(ALL_COLUMNS)
+
+    @property
+    def resumes(self) -> bool:
+        return bool(self.start_line or self.start_row)
 
     @property
     def has_date_format(self) -> bool:
@@ -191,7 +202,7 @@ def _date_format(value: Any) -> str:
     return str(value)
 
 
-def _types(value: Any) -> dict[str, Type]:
+def _type_names(value: Any) -> dict[str, str]:
     if type(value) is str and value.lstrip()[:1] == "{":
         value = Json.parse(value)
     named = value.load() if type(value) is Json else None
@@ -200,7 +211,15 @@ def _types(value: Any) -> dict[str, Type]:
         named = {exact(name.strip()) or ALL_COLUMNS: kind for name, _, kind in parts}
     _need(type(named) is dict and all(type(kind) is str for kind in named.values()))
     assert named is not None
-    types = {name: TYPE_NAMES.get(kind.lower(), Type.INTERVAL) for name, kind in named.items()}
+    return {name: kind.lower() for name, kind in named.items()}
+
+
+def _date_columns(value: Any) -> frozenset[str]:
+    return frozenset(name.lower() for name, kind in _type_names(value).items() if kind == "date")
+
+
+def _types(value: Any) -> dict[str, Type]:
+    types = {name: TYPE_NAMES.get(kind, Type.INTERVAL) for name, kind in _type_names(value).items()}
     _need(Type.INTERVAL not in types.values())
     return types
 
@@ -231,6 +250,9 @@ _READERS: Final[dict[str, tuple[Callable[[Any], Any], str]]] = {
     "path": (_path, "the member that contains the rows, such as 'data' or 'result.items'"),
     "sheet": (_sheet, "a sheet name, or a sheet number starting at 1"),
     "strict": (_switch, "true or false"),
+    "ignore_errors": (_switch, "true or false"),
+    "start_line": (_skip, "the number of the first line to import"),
+    "start_row": (_skip, "the number of the first row to import"),
     "escape_formulas": (_switch, "true or false"),
     "quote": (_one_of('"', "'", ""), "'\"', '''' for a single quote, or '' for none"),
     "escape": (_one_of("\\", ""), "'\\', or '' for none"),
@@ -241,8 +263,8 @@ _READERS: Final[dict[str, tuple[Callable[[Any], Any], str]]] = {
     **dict.fromkeys(("hive_partitioning", "filename", "typed", "bare"), (_switch, "true or false")),
 }
 """For each option, the function that reads its value, and what the value must be."""
-OF_QUERIES: Final = tuple([name for name in _READERS if name != "bare"])
-OF_IMPORT: Final = tuple([name for name in OF_QUERIES if name not in ("hive_partitioning", "filename", "typed")])
+OF_QUERIES: Final = tuple([name for name in _READERS if name not in ("bare", "start_line", "start_row")])
+OF_IMPORT: Final = tuple([name for name in _READERS if name not in ("bare", "hive_partitioning", "filename", "typed")])
 
 
 def read(nodes: Sequence[ast.Option], allowed: Collection[str] = OF_IMPORT) -> Options:
@@ -270,12 +292,16 @@ def read(nodes: Sequence[ast.Option], allowed: Collection[str] = OF_IMPORT) -> O
                     values.setdefault("of_columns", {}).setdefault(column, {})[name] = own
             else:
                 values[name] = reader(value)
+            if name == "types":
+                values["date_columns"] = _date_columns(value)
         except (_Wrong, Error):
             shown = "" if value is None else f": {literal(value)[:60]}"
             message = f"invalid value for option {name}{shown}"
             raise errors.error(errors.INVALID, message, hint=f"use {wanted}", span=node.value.span) from None
     if values.get("delimiter", ",") in (values.get("quote"), values.get("escape")):
         raise errors.error(errors.INVALID, "the delimiter must be different from the quote and escape characters")
+    if values.get("strict") and values.get("ignore_errors"):
+        raise errors.error(errors.INVALID, "the options strict and ignore_errors cannot be used together")
     return Options(**values)
 
 
@@ -288,7 +314,10 @@ def by_column(node: ast.Option) -> dict[str, Any]:
     name = name_of(node)
     chosen = read([node], OF_QUERIES)
     if name == "types":
-        return {column: kind.name.lower() for column, kind in chosen.types.items()}
+        dates = chosen.date_columns
+        return {
+            column: "date" if column.lower() in dates else kind.name.lower() for column, kind in chosen.types.items()
+        }
     each = {ALL_COLUMNS: getattr(chosen, name)} | {column: own[name] for column, own in chosen.of_columns.items()}
     return {column: sorted(own) if name == "null" else own for column, own in each.items() if own is not None}
 

@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 from kvql import errors
 from kvql.errors import Error
 from kvql.files.column_notices import ColumnNotice, summarised
+from kvql.files.undecided import Undecided
 from kvql.result import Notice, WarningNotice
 from kvql.values import Json
 from kvql.values.date_texts import TimeForm
@@ -105,7 +106,10 @@ class Part(NamedTuple):
 
 
 class Rows(Protocol):
-    """The reader of one file. Call only one of its methods, and only once."""
+    """The reader of one file. Either iterate over it or call ``parts``, and only once."""
+
+    def may_reject(self) -> bool:
+        """Return false if it is certain that every row can be read and has a key."""
 
     def __iter__(self) -> Iterator[Page]:
         """Yield small pages, of which all columns will be read. Once the next page has been requested, a page may only
@@ -136,6 +140,19 @@ class Findings:
     """Whether ``parts`` has met a row that IMPORT would not store as an object."""
     partly_empty: set[str] = field(default_factory=set)
     """The text columns of a table that have both values and quoted empty cells."""
+    undecided: dict[str, Undecided] = field(default_factory=dict)
+    with_digits: set[str] = field(default_factory=set)
+    """The text columns of a table in which some cells look like numbers, as postcodes do."""
+    date_converters: dict[str, Callable[[], TimeForm]] = field(default_factory=dict)
+    """For a query, the columns whose dates must be converted if they are stored. Each function starts to do so."""
+    header_hint: str = ""
+    """Set if a row that is read as data may be a header, which would explain words among numbers."""
+    has_lines: bool = False
+    """Whether no two rows start on the same line."""
+    is_export: bool = False
+    """Whether EXPORT has written the file, so that its strings are meant as they are."""
+    other_sheets: Error | None = None
+    """The error for a statement that stores a workbook without choosing among its sheets."""
     possible_header: int = 0
     """The line that COPY reads as a row, although it looks like a header."""
 
@@ -158,6 +175,11 @@ class Findings:
 
 
 NAME: Final = "\0name"
+
+
+def is_code_fence(line: str) -> bool:
+    """Return whether a line only marks the start or end of a block that was copied from Markdown."""
+    return line.startswith("```") and line.strip().strip("`").lower() in ("", "csv", "tsv", "json", "jsonl", "text")
 
 
 def too_long(line: int, most: int) -> Error:

@@ -124,8 +124,11 @@ class ParquetFile:
     def batches(self, size: int) -> Iterator[Sequence[Sequence[Any]]]:
         """Yield all columns, ``size`` rows at a time."""
         with self._open() as file:
-            for batch in file.iter_batches(size, use_threads=False):
-                yield list(map(_column, map(self._decoded, batch.column_names, batch.columns)))
+            for group, rows in enumerate(self.groups):
+                # large rows need smaller batches
+                fitting = rows * _GROUP_BYTES // max(1, file.metadata.row_group(group).total_byte_size)
+                for batch in file.iter_batches(max(1, min(size, fitting)), [group], use_threads=False):
+                    yield list(map(_column, map(self._decoded, batch.column_names, batch.columns)))
 
     def read(self, names: Sequence[str], start: int, count: int, *, as_arrays: bool) -> Sequence[Any]:
         """Return some columns of rows in one row group. With ``as_arrays``, numbers may be returned as ``Machine``."""

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import glob
 import os
+from collections import Counter
 from collections.abc import Container, Hashable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvql import ast, errors
 from kvql.compiler import Given, Parameters
@@ -15,21 +16,28 @@ from kvql.compiler.parameters import text_of
 from kvql.compiler.sources import parts_of, unquoted
 from kvql.errors import Error, Reason
 from kvql.files import formats
+from kvql.files.column_checks import ColumnChecks, relation_of
+from kvql.files.column_flow import ColumnFlow, Relation
 from kvql.files.column_types import declare_numbers, typed_source
 from kvql.files.habits import habit_notices
 from kvql.files.hints import add_option, clauses_in
 from kvql.files.host import STANDARD_INPUT, Host
+from kvql.files.options import AUTOMATIC
 from kvql.files.reading import Active, DataFile
 from kvql.files.source_hints import in_source
+from kvql.files.undecided import Undecided
 from kvql.files.used_columns import column_paths, readable_columns, string_columns, used_columns
 from kvql.language.names import VALUE, listed, quoted, short, sql_path
-from kvql.node import changed, found, replaced
+from kvql.node import Node, changed, found, replaced
 from kvql.protocol import phrases
 from kvql.protocol.inputs import Input, Piece
 from kvql.result import Notice, WarningNotice
 from kvql.support.visible import safe
 from kvql.values import TIMES_AS_WRITTEN
 from kvql.values.date_texts import TimeForm
+
+if TYPE_CHECKING:
+    from kvql.files.types.survey import SharedCounts
 
 _NOTICES_MAX: Final = 20
 """The maximum number of notices about the files of a pattern, besides those about their rejected rows."""
@@ -62,6 +70,16 @@ class _Opened:
     def typed(self) -> bool | None:
         return next(iter(self.files.values())).options.typed
 
+    def convert_dates(self, name: str) -> None:
+        """Give a column's dates in ISO 8601, as IMPORT does. With ``typed``, a cast converts them instead."""
+        if self.typed:
+            return
+        message = self.rows.message
+        forms = [file.date_converters[name]() for file in self.files.values() if name in file.date_converters]
+        for times in message.times:
+            if message.columns[times.column] == name:
+                times.spelling = forms[0].spelling
+
 
 class Files:
     """The open files of one statement. Run ``statement``, show ``notices``, and call ``close`` after the last row."""
@@ -77,8 +95,12 @@ class Files:
         """For each notice, a key that is the same in all statements, although their hints and prefixes differ."""
         self._date_hints: list[str | None] = []
         self._is_one = len(found(statement, ast.File)) == 1
+        self._sources: dict[int, ast.File] = {}
+        """For each file in the statement, by its identity, its key in ``_inputs``."""
         try:
-            self.statement: Any = replaced(statement, ast.File, self._opened)
+            for node in found(statement, ast.File):
+                self._open(node)
+            self.statement: Any = replaced(self._checked(statement), ast.File, self._opened)
             if self._with_value:
                 widened = [self._inputs[one].rows for one in self._with_value]
                 self.statement = _without_value_in_stars(self.statement, widened)
@@ -142,14 +164,45 @@ class Files:
             if any(clause.option == "date_format" for clause in clauses_in(notice.hint)):
                 self._date_hints.append(shown.hint)
 
-    def _opened(self, node: ast.File) -> ast.File | ast.Derived:
+    def _open(self, node: ast.File) -> None:
         plain = ast.File(node.path, node.format, node.options, is_described=node.is_described)
         plain = replaced(plain, ast.Param, lambda param: ast.Literal(self._given.get(param), span=param.span))
         name = text_of(plain.path, self._given, "a file name")
         if plain not in self._inputs:
             self._inputs[plain] = self._input(plain, name, node)
-        opened = self._inputs[plain]
-        columns, stem = opened.rows.message.columns, _stem(name)
+        self._sources[id(node)] = plain
+
+    def _checked(self, statement: ast.Statement) -> ast.Statement:
+        """Refuse a statement that depends on something unclear. Otherwise, prepare its columns for their uses."""
+
+        def resolve(node: ast.File | ast.Name | None) -> Relation | None:
+            if not isinstance(node, ast.File) or node.is_described:
+                return None
+            opened = self._inputs[self._sources[id(node)]]
+            return relation_of(self._sources[id(node)], _stem(opened.name).lower(), opened.rows.message.columns)
+
+        def is_boolean(node: ast.Expression) -> bool:
+            return type(self._given.get(node) if isinstance(node, ast.Param) else getattr(node, "value", None)) is bool
+
+        def located(source: Any, error: Error) -> Error:
+            return _located(error, self._inputs[source].name, self._inputs[source].source)
+
+        files = {source: list(opened.files.values()) for source, opened in self._inputs.items()}
+        if any(isinstance(node, ast.RowWrite | ast.CreateNamespace | ast.Export) for node in found(statement, Node)):
+            for source, own in files.items():
+                if error := next(filter(None, [file.other_sheets for file in own]), None):
+                    raise located(source, error)
+        checks = ColumnChecks(ColumnFlow(statement, resolve, is_boolean), files, self._host.session, located)
+        checks.refuse_undecided()
+        checks.refuse_mismatches()
+        for column in checks.stored_dates():
+            self._inputs[cast(ast.File, column.source)].convert_dates(column.name)
+        checked: ast.Statement = checks.with_booleans(statement)
+        return checked
+
+    def _opened(self, node: ast.File) -> ast.File | ast.Derived:
+        opened = self._inputs[self._sources[id(node)]]
+        columns, stem = opened.rows.message.columns, _stem(opened.name)
         has_name = stem.isidentifier() and stem.lower() not in map(str.lower, columns)
         alias = node.alias or (ast.Name(stem) if has_name else None)
         opened.named.update(readable_columns(self._whole, node, alias, columns))
@@ -165,24 +218,24 @@ class Files:
         files, active = dict[str, DataFile](), Active()
         source = changed(node, alias=written.alias, columns=written.columns)
         as_strings = string_columns(self._whole, _stem(name))
-        for path in matches(self._host, node.path, name):
-            try:
-                file = DataFile(
-                    self._host,
-                    ast.Literal(path, span=node.path.span),
-                    node.format,
-                    node.options,
-                    active=active,
-                    as_strings=as_strings,
-                )
-            except Error as e:
-                e.message = e.message if path == STANDARD_INPUT else phrases.with_path(e.message, path)
-                e.hint = in_source(e.hint, source)
-                e.hint = e.hint or (unquoted(node) if e.sqlstate == errors.NO_SUCH_FILE else None)
-                raise e.at(node.path.span) from None
-            files[path] = self._closing.enter_context(file)
-            if path != name:
-                file.rest()
+        paths = matches(self._host, node.path, name)
+        counts: dict[Any, Any] = {}
+        path = name
+        try:
+            for path in paths:
+                shared = _shared(path, counts) if len(paths) > 1 else None
+                operand = ast.Literal(path, span=node.path.span)
+                file = DataFile(self._host, operand, node.format, node.options, False, active, as_strings, shared)
+                files[path] = self._closing.enter_context(file)
+                if path != name:
+                    file.rest()
+            for path in paths if len(paths) > 1 else ():
+                files[path].decide()
+                files[path].rest()
+        except Error as e:
+            e.hint = e.hint or (unquoted(node) if e.sqlstate == errors.NO_SUCH_FILE else None)
+            raise _located(e, path, source) from None
+        _mark_conflicts(files)
         names = list(dict.fromkeys([column for file in files.values() for column in file.names])) or ["column1"]
         pieces: list[Piece] = [piece for file in files.values() for piece in file.pieces]
         if added := _constants(files, name, names):
@@ -213,6 +266,41 @@ class Files:
             opened.rows = described(rows)
             opened.used = set(names)
         return opened
+
+
+def _located(error: Error, path: str, source: ast.File) -> Error:
+    error.message = error.message if path == STANDARD_INPUT else phrases.with_path(error.message, path)
+    error.hint = in_source(error.hint, source)
+    return error.at(source.path.span)
+
+
+def _shared(path: str, counts: dict[Any, Any]) -> SharedCounts:
+    from kvql.files.types.survey import SharedCounts
+
+    return SharedCounts(path, counts)
+
+
+def _mark_conflicts(files: dict[str, DataFile]) -> None:
+    """Make a column undecided if its type or its order of day and month differs between the files of a pattern.
+
+    This can only happen if their formats or delimiters differ, or if they are JSON.
+    """
+    first = next(iter(files.values()))
+    kinds: dict[str, dict[str, str]] = {}
+    orders: dict[str, dict[str, str]] = {}
+    for path, file in files.items():
+        for column, kind in file.types.items():
+            if kind != "NULL" and file.count and file.format != formats.PARQUET:
+                kinds.setdefault(column, {}).setdefault(_NUMBERS.get(kind, kind), path)
+        for column, form in file.times.items():
+            if form.order and form.spelling == TIMES_AS_WRITTEN:
+                orders.setdefault(column, {}).setdefault(form.order, path)
+    for conflicts, option, value in ((kinds, "types", "text"), (orders, "date_format", AUTOMATIC)):
+        for column, own in conflicts.items():
+            if len(own) > 1:
+                cause = "it is " + ", but ".join([f"{kind} in {path}" for kind, path in own.items()])
+                hint = "to read it in the same way in all files, " + add_option(option, value, column)
+                first.undecided.setdefault(column, Undecided(column, cause, hint))
 
 
 def _binary_notices(statement: ast.Statement, opened: _Opened) -> list[Notice]:
@@ -343,6 +431,9 @@ def _notices(files: dict[str, DataFile], name: str, used: Container[str]) -> lis
     out: list[tuple[str | None, Notice]] = [
         (path, one) for path, file in files.items() for one in file.notices_for(used)
     ]
+    # The files of a pattern share their types, and so the notices about these.
+    shared = Counter(one.notice for file in files.values() if file.types for one in file.column_notices)
+    out = list(dict.fromkeys([(None if shared[notice] > 1 else path, notice) for path, notice in out]))
     if len(files) > 1 and len(out) > _NOTICES_MAX:
         hidden = [notice for _, notice in out[_NOTICES_MAX:]]
         rejecting = [path for path, file in files.items() if file.rejected]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvql import ast, errors
 from kvql.files import formats, options
@@ -14,13 +14,18 @@ from kvql.files.host import Host
 from kvql.files.keys import Keys, names_in, note_dotted
 from kvql.files.options import Options
 from kvql.files.pages import ABSENT, Column, Findings, Part, QueryPage, Rows, field_value
-from kvql.files.rejected import Rejected
+from kvql.files.rejected import Rejected, fail
 from kvql.files.source import Source
 from kvql.language.names import KEY, VALUE
 from kvql.result import Notice
 from kvql.values import Json, Type
 
-_OF_ROWS: Final = ("strict", "generate_keys", "hive_partitioning", "filename", "typed")
+if TYPE_CHECKING:
+    from kvql.files.types.survey import SharedCounts
+    from kvql.files.types.tables import TableRows
+
+_OF_ALL: Final = ("strict", "ignore_errors", "start_line", "start_row")
+_OF_ROWS: Final = (*_OF_ALL, "generate_keys", "hive_partitioning", "filename", "typed")
 _OF_TABLES: Final = (*_OF_ROWS, "header", "skip", "null", "decimal", "date_format", "types", "totals", "names")
 _OF_TEXTS: Final = ("delimiter", "encoding", "escape_formulas", "quote", "escape", "comment", "fill", "row_names")
 _OPTIONS: Final = {
@@ -30,7 +35,7 @@ _OPTIONS: Final = {
     formats.YAML: (*_OF_ROWS, "encoding", "layout", "header", "date_format"),
     formats.XLSX: (*_OF_TABLES, "sheet", "merged"),
     formats.PARQUET: _OF_ROWS,
-    formats.KVQL: ("encoding", "strict"),
+    formats.KVQL: (*_OF_ALL, "encoding"),
 }
 """The options that apply to each format."""
 
@@ -51,6 +56,7 @@ def rows_of(
     declared: Mapping[str, Type],
     *,
     as_pairs: bool = True,
+    shared: SharedCounts | None = None,
 ) -> Rows:
     """Return the reader for a file in any format but kvql."""
     if form == formats.PARQUET:
@@ -68,7 +74,7 @@ def rows_of(
         return JsonRows(source, chosen, findings, names_in(key), declared, is_named_lines=form == formats.JSONL)
     from kvql.files.types.tables import TableRows
 
-    return TableRows(source, form, chosen, findings, key, declared, as_pairs=as_pairs)
+    return TableRows(source, form, chosen, findings, key, declared, as_pairs=as_pairs, shared=shared)
 
 
 @contextmanager
@@ -112,44 +118,64 @@ class DataFile:
         as_pairs: bool = False,
         active: Active | None = None,
         as_strings: frozenset[str] = frozenset(),
+        shared: SharedCounts | None = None,
     ) -> None:
-        """Read the file once. ``as_pairs`` says that queries will see the rows as the pairs that IMPORT would write."""
+        """Read the file once. ``as_pairs`` says that queries will see the rows as the pairs that IMPORT would write.
+
+        The files of a pattern have ``shared`` counts, and get the same types. Call ``decide`` when all are open.
+        """
         self.column_notices: list[ColumnNotice] = []
         """The notices about single columns. ``notices`` has those about the whole file."""
-        findings = Findings(of_columns=self.column_notices)
+        self._findings = findings = Findings(of_columns=self.column_notices)
+        self.undecided, self.with_digits = findings.undecided, findings.with_digits
+        self.partly_empty, self.date_converters = findings.partly_empty, findings.date_converters
         self._active = active or Active()
         self._last: tuple[Part, QueryPage] | None = None
+        self._as_pairs = as_pairs
+        self._rejected = Rejected(None)
+        self.pieces: list[Piece] = []
+        self.key: str | None = None
+        """With ``as_pairs``: None if the pairs have generated keys and all columns as fields. Otherwise the column
+        that IMPORT would treat in another way."""
         with ExitStack() as ending:
             statement = ast.Import(path=path, format=format, options=tuple(options))
-            self._source, form, chosen = ending.enter_context(_opened(host, statement))
-            chosen = replace(chosen, is_for_query=True, as_strings=as_strings)
-            rows = rows_of(self._source, form, chosen, findings, None, {}, as_pairs=as_pairs)
+            self._source, self.format, chosen = ending.enter_context(_opened(host, statement))
+            self.options = chosen = replace(chosen, is_for_query=True, as_strings=as_strings)
+            self.hive_partitioning, self.shows_name = chosen.hive_partitioning, chosen.filename
+            self._reject = self._rejected.add if chosen.ignore_errors else fail
+            rows = rows_of(self._source, self.format, chosen, findings, None, {}, as_pairs=as_pairs, shared=shared)
+            self._undecided_rows: Rows | None = rows
+            self.other_sheets = findings.other_sheets
             has_delimiter = chosen.delimiter is not None
             findings.notices += self._source.notices
-            findings.notices += formats.doubts(self._source, statement, form, has_delimiter, rows.first_names)
-            rejected = Rejected(None, is_strict=chosen.strict)
-            self.names, parts = rows.parts(rejected.add)
-            self.types, self.notices, self.rejected = findings.types, findings.notices, rejected.count
-            self.format, self.times, self.hive_partitioning = form, findings.times, chosen.hive_partitioning
-            self.shows_name = chosen.filename
-            self.options = chosen
-            self.partly_empty = findings.partly_empty
-            self.pieces = [Piece(self, part) for part in parts if part.size]
-            self.count = sum(map(len, self.pieces))
-            if not self.count:
-                rejected.check_any_left(findings)
-            self.key: str | None = None
-            """With ``as_pairs``: None if the pairs have generated keys and all columns as fields. Otherwise the column
-            that IMPORT would treat in another way."""
-            if as_pairs and self.pieces:
-                keys = Keys(None, findings, (), chosen)
-                keys.begin(self.page(self.pieces[0].part), self.names)
-                is_plain = findings.has_values or self.names == [VALUE]
-                self.key = KEY if findings.has_names or not keys.are_generated else VALUE if is_plain else None
+            findings.notices += formats.doubts(self._source, statement, self.format, has_delimiter, rows.first_names)
+            if shared is not None and self.format in (formats.CSV, formats.TSV, formats.XLSX):
+                cast("TableRows", rows).survey(self._reject)
             else:
-                note_dotted(self.names, findings)
-            rejected.note(findings)
+                self.decide()
             self._ending = ending.pop_all()
+
+    def decide(self) -> None:
+        """Choose the types of the columns, unless that is done."""
+        rows, self._undecided_rows = self._undecided_rows, None
+        if rows is None:
+            return
+        findings = self._findings
+        self.names, parts = rows.parts(self._reject)
+        self.types, self.notices, self.times = findings.types, findings.notices, findings.times
+        self.rejected = self._rejected.count
+        self.pieces = [Piece(self, part) for part in parts if part.size]
+        self.count = sum(map(len, self.pieces))
+        if not self.count:
+            self._rejected.check_any_left(findings)
+        if self._as_pairs and self.pieces:
+            keys = Keys(None, findings, (), self.options)
+            keys.begin(self.page(self.pieces[0].part), self.names)
+            is_plain = findings.has_values or self.names == [VALUE]
+            self.key = KEY if findings.has_names or not keys.are_generated else VALUE if is_plain else None
+        else:
+            note_dotted(self.names, findings)
+        self._rejected.note(findings)
 
     def notices_for(self, used: Container[str]) -> list[Notice]:
         """Return the notices for a statement that uses these columns. Rejected rows come last, next to the result."""

@@ -1,39 +1,52 @@
-"""Write the rows that cannot be written to the store to a file, with the reason."""
+"""Fail at a row that can't be read or written. With ``ignore_errors``, save it in a file instead, with the reason."""
 
 from __future__ import annotations
 
 import json
 import os
+import stat
 import tempfile
 from contextlib import suppress
-from typing import Final, TextIO
+from typing import Final, NoReturn, TextIO
 
 from kvql import errors
 from kvql.errors import Error, Reason
-from kvql.files.hints import join_hints
+from kvql.files.hints import add_option, join_hints
 from kvql.files.pages import Findings, Origin
 from kvql.language.names import counted
 from kvql.result import Notice, WarningNotice
 
 ALL_ROWS_IN: Final = "the rejected rows are in "
 REJECTED_ROWS_IN: Final = "all rejected rows are in "
+SKIP_HINT: Final = "to skip such rows, " + add_option("ignore_errors", True)
+
+
+def at_line(origin: Origin, error: Error, *hints: str) -> Error:
+    """Return the error for a statement that fails because of one row of a file."""
+    hint = join_hints([error.hint, *hints]) or None
+    located = errors.error(error.sqlstate, f"line {origin.line}: {error.message}", hint=hint)
+    return located.about(**error.facts).about(file_line=origin.line, reason=error.reason or Reason.ROWS_REJECTED)
+
+
+def fail(origin: Origin, error: Error) -> NoReturn:
+    """Reject a row by failing the whole statement."""
+    raise at_line(origin, error, SKIP_HINT)
 
 
 class Rejected:
     """A file with an object for each rejected row, as JSON Lines. It is created for the first one. Without a ``path``,
     the rows are only counted."""
 
-    def __init__(self, path: str | None, *, is_strict: bool = False) -> None:
-        self.path, self._is_strict = path, is_strict
+    def __init__(self, path: str | None, *, appends: bool = False) -> None:
+        """With ``appends``, keep the rows that an earlier part of the same import has rejected."""
+        self.path = path
+        self._appends = appends
         self.count = 0
         self.first: tuple[Origin, Error] | None = None
         """The rejected row that comes first in the file."""
         self._file: TextIO | None = None
 
     def add(self, origin: Origin, error: Error) -> None:
-        if self._is_strict:
-            located = errors.error(error.sqlstate, f"line {origin.line}: {error.message}", hint=error.hint)
-            raise located.about(**error.facts).about(file_line=origin.line)
         self.count += 1
         if self.first is None or origin.line < self.first[0].line:
             self.first = origin, error
@@ -64,10 +77,15 @@ class Rejected:
             findings.notices.append(notice.about(reason=Reason.ROWS_REJECTED, subject=self.path))
 
     def _open(self, path: str) -> TextIO:
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
         try:
             with suppress(FileNotFoundError):
-                os.unlink(path)  # it may be a link to another file
-            number = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666)
+                status = os.lstat(path)
+                if self._appends and stat.S_ISREG(status.st_mode) and status.st_nlink == 1:
+                    flags = os.O_WRONLY | os.O_APPEND
+                else:
+                    os.unlink(path)  # it may be a link to another file
+            number = os.open(path, flags, 0o666)
         except OSError:  # the folder of the data may be read-only
             number, self.path = tempfile.mkstemp(".rejected.jsonl", "kvql-")
         self._file = os.fdopen(number, "w", encoding="utf-8", errors="backslashreplace")

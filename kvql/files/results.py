@@ -8,7 +8,6 @@ from typing import Final, TextIO
 from kvql.files import formats
 from kvql.files.options import Options
 from kvql.files.writers import Row, delimited, objects
-from kvql.language.names import listed, short, sql_path
 from kvql.result import Notice, ResultColumn
 from kvql.values import Type, dates
 
@@ -27,19 +26,8 @@ UNESCAPED: Final = "IMPORT removes the apostrophe; to export without it, add WIT
 
 def write(path: str, form: str, chosen: Options, columns: Sequence[ResultColumn], rows: Iterable[Row]) -> list[Notice]:
     """Write rows in any format but kvql, and return the notices about them."""
-    notices = _write(path, form, chosen, columns, rows)
-    binary = [column.name for column in columns if column.type is Type.BYTES]
-    if binary and form != formats.PARQUET:
-        message = (
-            f"the bytes in {listed([short(name) for name in binary])} were written as text, which IMPORT won't decode"
-        )
-        spelled = f"'\\x' || encode({sql_path(binary[:1])}, 'hex')"
-        hint = f"to import them into a bytea column, export to a .parquet file, or select {spelled}"
-        notices.append(Notice(message, hint))
-    return notices
-
-
-def _write(path: str, form: str, chosen: Options, columns: Sequence[ResultColumn], rows: Iterable[Row]) -> list[Notice]:
+    if form != formats.PARQUET and any(column.type is Type.BYTES for column in columns):
+        rows = map(_with_escaped_bytes, rows)
     names = [column.name for column in columns]
     declared = [column.declared for column in columns]
     if form == formats.XLSX:
@@ -58,8 +46,8 @@ def _write(path: str, form: str, chosen: Options, columns: Sequence[ResultColumn
         if form not in DIALECTS:
             objects.write(names, rows, file.write, lines=form == formats.JSONL)
             return []
-        dialect, formulas = DIALECTS[form], delimited.Formulas(escapes=True)
-        dialect = dialect._replace(delimiter=chosen.delimiter or dialect.delimiter)
+        dialect, formulas = DIALECTS[form], delimited.Formulas()
+        dialect = dialect._replace(delimiter=chosen.delimiter or dialect.delimiter, line_end=chosen.line_end)
         writer, documents = (
             delimited.Writer(dialect, formulas if chosen.escape_formulas else None),
             delimited.Documents(),
@@ -67,6 +55,11 @@ def _write(path: str, form: str, chosen: Options, columns: Sequence[ResultColumn
         file.write(writer.header(names) if chosen.header is not False else "")
         writer.write(documents.watch(names, rows), file.write)
     return [formulas.notice(UNESCAPED)] * bool(formulas.count) + documents.notices
+
+
+def _with_escaped_bytes(row: Row) -> Row:
+    """Spell bytes as a ``bytea`` column reads them."""
+    return tuple(["\\x" + cell.hex() if type(cell) is bytes else cell for cell in row])
 
 
 def _different(names: Sequence[str]) -> Iterator[str]:

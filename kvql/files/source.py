@@ -188,6 +188,10 @@ class Source:
         self._host.progress(0, self.share)
         self._read += size
 
+    def rewind(self) -> None:
+        """Measure the progress from zero again, after a pass that only checked the file."""
+        self._read = 0
+
     @property
     def share(self) -> float:
         """The share of the reading that is done."""

@@ -25,7 +25,6 @@ def in_source(hint: str | None, source: ast.File | ast.Import, *, prefix: str = 
 
 def _printed(clause: Clause, source: ast.File | ast.Import, prefix: str) -> str:
     # Most statements get no hint, and shouldn't have to load the printer.
-    from kvql.files.copying import with_object
     from kvql.printer import queries, unparse
     from kvql.printer.words import Verbatim
 
@@ -35,16 +34,27 @@ def _printed(clause: Clause, source: ast.File | ast.Import, prefix: str) -> str:
         prefix = prefix if isinstance(source, ast.Import) else ""
         source = changed(_as_import(source), key=ast.Column((Verbatim(clause.value),)))
     else:
-        given = {options.name_of(option): option for option in canonical(source.options)}
-        earlier = given.pop(clause.option, None)
-        if earlier is not None and isinstance(clause.value, dict):  # the other columns keep their settings
-            clause = clause._replace(value=options.by_column(with_object(earlier)) | clause.value)
-        if isinstance(source, ast.Import) and source.is_copy and isinstance(clause.value, dict):
-            clause = clause._replace(value=clause.value_text)
-        added = ast.Option(ast.Name(clause.option), ast.Literal(Verbatim(clause.value_text)))
-        source = changed(source, options=(*given.values(), added))
+        for option in clause.options:
+            source = _with_option(source, option)
     verb = "write " if clause.has_verb else ""
     return verb + prefix + (queries.source(source) if isinstance(source, ast.File) else unparse(source))
+
+
+def _with_option(source: ast.File | ast.Import, clause: Clause) -> ast.File | ast.Import:
+    from kvql.files.copying import with_object
+    from kvql.printer.words import Verbatim
+
+    given = {options.name_of(option): option for option in canonical(source.options)}
+    earlier = given.pop(clause.option, None)
+    if clause.option == "ignore_errors":
+        given.pop("strict", None)
+    if earlier is not None and isinstance(clause.value, dict):  # the other columns keep their settings
+        clause = clause._replace(value=options.by_column(with_object(earlier)) | clause.value)
+    if isinstance(source, ast.Import) and source.is_copy and isinstance(clause.value, dict):
+        clause = clause._replace(value=clause.value_text)
+    added = ast.Option(ast.Name(clause.option), ast.Literal(Verbatim(clause.value_text)))
+    extended: ast.File | ast.Import = changed(source, options=(*given.values(), added))
+    return extended
 
 
 def _as_import(source: ast.File | ast.Import) -> ast.Import:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from decimal import Decimal
 from functools import cached_property
 from typing import Any, Final
 
@@ -13,16 +14,19 @@ from kvql.files.definitions import comparison, creation, reading, renaming
 from kvql.files.definitions.model import Definition
 from kvql.files.definitions.steps import Step
 from kvql.files.description import Description
+from kvql.files.hints import add_option
 from kvql.files.host import Session
+from kvql.files.options import Options
 from kvql.files.pages import Findings
-from kvql.language.names import TABLE_NAME, likely_meant, listed, sql_table
+from kvql.language.names import TABLE_NAME, VALUE, likely_meant, listed, short, sql_table
 from kvql.node import found
-from kvql.values import display
+from kvql.values import display, literal
 from kvql.values.sql_types import TYPE_NAMES
 from kvql.values.types import Type
 
 GENERATED_DIGITS: Final = 12
 _COMPUTED_AT_ONCE: Final = 100
+_CHECKED_MAX: Final = 100
 _TEXT_KEYS: Final = ast.Option(ast.Name("keys"), ast.Literal("text"))
 _HIGHEST: Final = (
     f"SELECT key FROM \"{{}}\" WHERE key >= '{'0' * GENERATED_DIGITS}' AND key <= '{'9' * GENERATED_DIGITS}' "
@@ -58,6 +62,9 @@ class Target:
         """The existing namespace that the user may have meant, if this one is new."""
         self.found = Description.of_namespace(session, self._node) if self.exists else Description()
         self.declared = {field: _read_as(kind) for field, kind in self.found.fields.items()}
+        types = {field.lower(): kind.split(" ")[0] for field, kind in self.found.fields.items()}
+        self.date_columns = frozenset(field for field, kind in types.items() if kind == "date")
+        self.has_documents = bool(counts.get(name)) and not self.found.fields and session.foreign is None
         self.is_table = self.found.hides_pair or bool(self.found.constraints or self.found.sequences)
         """Whether the server gives the rows their keys and numbers."""
         self.is_blank = name == "main" and counts.get(name) == 0 and not (self.found.fields or self.found.indexes)
@@ -87,6 +94,12 @@ class Target:
         if definition is not None:
             self.definition = renaming.renamed(definition, self.name)
             self.planned = definition.description
+
+    def resume(self, definition: Definition | None) -> None:
+        """Let ``finish`` complete a table that an earlier import of the same file has created."""
+        if definition is not None:
+            self.definition = renaming.renamed(definition, self.name)
+            self._is_new = True
 
     def note_unused(self, exported: Description) -> None:
         """Tell the user if a blank namespace keeps the definition in a file from being used."""
@@ -171,6 +184,24 @@ class Target:
                 rules = f"PRAGMA rules = {step.dialect.name}; " if step.needs_pragma else ""
                 self._findings.warn(message, f"to add it later, run: {rules}{unparse(step.statement)}")
 
+    def check_types(self, findings: Findings, chosen: Options) -> None:
+        """Raise 42804 if a column has numbers where the namespace has strings of digits, or the other way round.
+
+        Such values would never be equal, although they may be the same postcode. Only the first documents are read.
+        """
+        numeric = [name for name, kind in findings.types.items() if kind in ("integer", "decimal")]
+        names = [name for name in (*numeric, *sorted(findings.with_digits)) if chosen.type_of(name) is None]
+        if not self.has_documents or findings.is_export or not names:
+            return
+        fields = [ast.Item(ast.Index(ast.Column((VALUE,)), ast.Literal(name))) for name in names[:_CHECKED_MAX]]
+        query = ast.Select(tuple(fields), source=ast.Source(self._node), limit=ast.Literal(_CHECKED_MAX))
+        for name, cells in zip(names, zip(*self._session.run(query).rows, strict=True), strict=False):
+            values = [cell for cell in cells if cell is not None]
+            are_numbers = all(type(value) in (int, Decimal) for value in values)
+            are_codes = all(type(value) is str for value in values) and any(value.isdigit() for value in values)
+            if values and (are_codes if name in numeric else are_numbers):
+                raise _other_type(name, self.name, values[0])
+
     def highest_generated(self) -> int:
         """Return the highest key that looks like a generated one, as a number. It is 0 if there is no such key."""
         if not self.exists or self.is_table:
@@ -182,6 +213,17 @@ class Target:
                 raise _is_view(self.name, "import into") from None
             raise
         return int(rows[0][0]) if rows else 0
+
+
+def _other_type(column: str, namespace: str, stored: Any) -> Error:
+    is_text = type(stored) is str
+    own, other = ("numbers", "strings") if is_text else ("strings", "numbers")
+    message = (
+        f"column {short(column)} has {own}, but namespace {namespace} has {other} there, such as {literal(stored)}"
+    )
+    hint = f"to import it as {other} too, " + add_option("types", "text" if is_text else "decimal", column)
+    hint += "; to keep both types, " + add_option("types", "decimal" if is_text else "text", column)
+    return errors.error(errors.TYPE_MISMATCH, message, hint=hint)
 
 
 def _is_view(name: str, verb: str) -> Error:

@@ -332,6 +332,8 @@ def _session(node: ast.Session | ast.Import) -> str:
             return text + (" WITH INITIAL" if node.with_initial else "") + _clause("FROM REVISION", revision)
         case ast.Export(path=path, namespace=ast.Name() as table, is_copy=True):
             return f"COPY {namespace(table)} TO {operand(path)}{_copy_options(node)}"
+        case ast.Export(path=path, query=ast.Select() as query, is_copy=True):
+            return f"COPY ({queries.select(query)}) TO {operand(path)}{_copy_options(node)}"
         case ast.Export(path=path, namespace=target, where=where, format=form):
             text = "EXPORT" + ("" if target is None else f" {namespace(target)}") + _clause("WHERE", where)
             text += "" if node.query is None else f" ({queries.select(node.query)})"

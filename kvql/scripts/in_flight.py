@@ -32,6 +32,9 @@ class Session(Protocol):
     dialect: Dialect
 
     @property
+    def namespace(self) -> str: ...
+
+    @property
     def transaction_state(self) -> str: ...
 
     def run(
@@ -115,6 +118,8 @@ class Flight:
         """The rest of the text, if the iteration has stopped at the rows of a COPY. Take these, and set it to None."""
         self.awaits_notices = False
         """Whether a statement that can have notices is held, so that nothing is sent before they are known."""
+        self.holds_queries = False
+        """Whether a query is held, so that the runner can look at the table that it reads."""
         self.parameters: Mapping[str, Any] = {}
         """The script's variables. A word such as ``user::id`` gets a notice if one of them is called ``id``."""
         self._unpacked: deque[Parsed] = deque()
@@ -177,6 +182,8 @@ class Flight:
         return self._mentions_parameter(source) and any(suspects(statement))
 
     def _must_run_alone(self, statement: ast.Statement) -> bool:
+        if self.holds_queries and isinstance(statement, ast.Select | ast.ShowData):
+            return True
         return self.awaits_notices and not _is_quiet(statement)
 
     def failed(self, start: int, error: Error) -> None:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Callable, Iterator, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import TYPE_CHECKING, BinaryIO, Final
 
 from kvql import errors
@@ -21,6 +23,12 @@ if TYPE_CHECKING:
 
 DEPTH_MAX: Final = 16
 """The maximum number of files that read each other with SOURCE."""
+_ENDINGS: Final = {
+    "--\n-- PostgreSQL database dump\n": "-- PostgreSQL database dump complete",
+    "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n": "\nCOMMIT;",
+}
+"""The first lines that pg_dump and SQLite's .dump write, each with the text that comes after all their statements."""
+_START_LENGTH: Final = 64
 
 
 @dataclass(slots=True)
@@ -48,6 +56,12 @@ class Text:
 
     def __post_init__(self) -> None:
         self.positions = Positions(self.chunks, self.first)
+
+    def first_line(self) -> str:
+        """Look at the start of the text before its statements are read."""
+        first = next(self.chunks, "")
+        self.positions = Positions(chain([first] if first else [], self.chunks), self.first)
+        return first.partition("\n")[0]
 
     def statements(self) -> Iterator[Parsed]:
         """Yield each statement or its syntax error. If the rest cannot be read, the last item has that error.
@@ -89,10 +103,43 @@ def open_file(name: str) -> AbstractContextManager[Text]:
 
 @contextmanager
 def _opened(name: str) -> Iterator[Text]:
+    with open(name, "rb") as file:
+        yield Text(checked_script(file), name, pipelined=True, position=file.tell if is_regular(file) else None)
+
+
+def checked_script(file: BinaryIO) -> Iterator[str]:
+    """Yield the text of a script. Raise 22023 for a dump that was cut off: at once, or at the end of a pipe."""
     from kvql.files.text import script
 
-    with open(name, "rb") as file:
-        yield Text(script(file), name, pipelined=True, position=file.tell if is_regular(file) else None)
+    if is_regular(file):
+        start = file.tell()
+        chunks = _complete(script(file))
+        if _ending_of(next(chunks, "")) is not None:
+            deque(chunks, maxlen=0)
+        file.seek(start)
+    yield from _complete(script(file))
+
+
+def _ending_of(start: str) -> str | None:
+    """Return the text that must follow in a script that starts like a dump."""
+    lines = start[:_START_LENGTH].replace("\r\n", "\n")
+    return next((ending for first, ending in _ENDINGS.items() if lines.startswith(first)), None)
+
+
+def _complete(chunks: Iterable[str]) -> Iterator[str]:
+    """Yield the chunks of a script. At the end, raise 22023 if it is a dump that was cut off."""
+    ending: str | None = None
+    tail: str | None = None
+    for chunk in chunks:
+        if tail is None:
+            ending, tail = _ending_of(chunk), ""
+        if ending is not None:
+            tail = tail[-len(ending) :] + chunk
+            ending = None if ending in tail else ending
+        yield chunk
+    if ending is not None:
+        message = f'the dump was cut off: its last line, "{ending.strip()}", is missing'
+        raise errors.error(errors.INVALID, message, hint="create or copy the dump again")
 
 
 def is_regular(file: BinaryIO) -> bool:

@@ -31,6 +31,7 @@ from kvql.result import Notice, Result
 from kvql.scripts.in_flight import Flight, Interrupts, Session
 from kvql.scripts.reading import DEPTH_MAX, Text, open_file
 from kvql.span import Position
+from kvql.values import quote
 
 
 @dataclass(slots=True)
@@ -130,7 +131,28 @@ class Runner(ABC):
     def run_text(self, text: Text) -> None:
         """Run the statements of a text. Count their errors and pass them to ``report``, instead of raising them."""
         text.reading.merges = not self.carry_on
-        self.within(text, self._pipelined if text.pipelined else self._one_by_one)
+        self.within(text, self._run_current)
+
+    def _run_current(self) -> None:
+        text = self.text
+        try:
+            if text.name is not None and text.parsed is None:
+                self._refuse_table_export(text.name, text.first_line())
+        except Error as e:
+            self.failed(e, 0, "")
+            return
+        self._pipelined() if text.pipelined else self._one_by_one()
+
+    def _refuse_table_export(self, name: str, first_line: str) -> None:
+        """Raise 0A000 for the export of a table, unless there is a table for its rows. Only IMPORT creates one."""
+        if not (first_line.startswith("-- kvql namespace: {") and '"fields": {' in first_line):
+            return
+        in_use = self.client.namespace
+        exists = in_use in [row[0] for row in self.look_up(ast.ShowNamespaces()).rows]
+        if not (exists and "field" in [row[0] for row in self.look_up(ast.Describe(ast.Name(in_use))).rows]):
+            message = "this is the export of a table, whose columns and constraints a script would leave out"
+            hint = f"to create the table with its rows, use IMPORT FROM {quote(name)} INTO followed by a new name"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint=hint)
 
     def within(self, text: Text, work: Callable[[], None]) -> None:
         """Call ``work`` while ``text`` is the current text. It begins with KVQL's rules, and its rules end with it."""

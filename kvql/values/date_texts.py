@@ -138,6 +138,12 @@ def as_iso(cell: str, order: str = "", *, is_uniform: bool = False, in_utc: bool
     return time.isoformat() if clock and (is_uniform or "month" not in parts) else text
 
 
+def day_of(cell: str, order: str = "") -> str | None:
+    """Return the day on which a date or timestamp is written, whatever its offset. Return None for any other cell."""
+    iso = as_iso(cell, order)
+    return iso[: len("YYYY-MM-DD")] if iso and "-" in iso else None
+
+
 def _date(parts: dict[str, str], order: str) -> str | None:
     year = int(parts["year"])
     if len(parts["year"]) == 2:

@@ -13,7 +13,9 @@ _ESCAPES: Final = {"\n": "\\n", "\t": "\\t", "\r": "\\r", "\\": "\\\\", "'": "''
 NULL_MARKERS: Final = frozenset(
     {"NA", "N/A", "n/a", "NULL", "null", "Null", "\\N", "#N/A", "#NV", "NaN", "nan", "None"}
 )
-"""The cells of a file that mean NULL in a column of numbers or booleans, or in one that is declared as a time."""
+"""The cells of a file that mean NULL in a column of numbers, booleans or dates."""
+DASHES: Final = frozenset({"-", "–", "—", "--", "n.a.", "N.A."})
+"""These mean NULL in the same columns, unless KVQL has written the file."""
 
 _SUM: Final = lazy_pattern(r"(?i)(?:value)?\s*([-+*/%])=?\s*(\d[\d_.]*)")
 _CALCULATION: Final = lazy_pattern(

@@ -145,7 +145,6 @@ class Arguments:
     ttl: str | None = None
     form: str | None = None
     no_header: bool = False
-    escape_formulas: bool = False
     set: list[str] = field(default_factory=list)
     set_json: list[str] = field(default_factory=list)
     set_file: list[str] = field(default_factory=list)
@@ -365,7 +364,6 @@ def _statements(parser: _Parser) -> None:
         help=f"the output format: {', '.join(Format)}; default: table on a terminal, otherwise tsv",
     )
     add("--no-header", action="store_true", help="omit the column names (table, csv, tsv)")
-    add("--escape-formulas", action="store_true", help="escape strings that look like formulas (csv, tsv)")
     _scripts(parser)
     add("--read-only", action="store_true", help="open the store without modifying any files")
     add("--continue", dest="carry_on", action="store_true", help="continue after errors")

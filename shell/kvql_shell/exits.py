@@ -46,4 +46,6 @@ def code(error: Error) -> int:
     """Return the exit code for an error of a statement or of the connection."""
     if error.sqlstate[:2] in ("08", "28"):
         return CONNECTION
+    if error.reason == errors.Reason.ROWS_REJECTED:  # a syntax error in a data file isn't one in the statement
+        return FAILED
     return _CODES.get(error.sqlstate, FAILED)

@@ -111,7 +111,7 @@ def _shell(options: Arguments) -> int:
         if file is not None:
             from kvql_shell.scripts.data_file import Opened
 
-            session.file = Opened(file, session.client, output, is_script=not interactive, is_strict=options.strict)
+            session.file = Opened(file, session.client, output, is_strict=options.strict)
         if interactive:
             from kvql_shell.commands.dispatch import Shell
 
@@ -155,7 +155,7 @@ def _key_command(options: Arguments, settings: Config) -> int:
         if file is not None:
             from kvql_shell.scripts.data_file import Opened
 
-            session.file = Opened(file, session.client, output, is_script=True)
+            session.file = Opened(file, session.client, output)
         return key_commands.run(session.client, statement, options, output)
 
 
@@ -310,7 +310,7 @@ def _for_person(access: Access, output: Output) -> Access:
 def _output(options: Arguments, settings: Config, pager: str | None = None) -> Output:
     name = options.form or settings.format
     form = None if name is None else arguments.format_named(name)
-    return Output.standard(form, header=not options.no_header, escapes=options.escape_formulas, pager=pager)
+    return Output.standard(form, header=not options.no_header, pager=pager)
 
 
 # ── subcommands ───────────────────────────────────────────────────────────────────────────────────────────────────

@@ -22,7 +22,9 @@ def test_a_rejected_row_of_a_file(tmp_path: Path, table: str, wrong: str, most: 
     (tmp_path / "f.csv").write_text("\n".join(["id,n", *lines]))
     with kvql.connect(":memory:", autocommit=True, files=tmp_path) as con:
         before = con.execute(table or "CREATE NAMESPACE t").revision
-        notices = con.execute("IMPORT FROM 'f.csv' INTO t" + ("" if table else " KEY id")).notices
+        notices = con.execute(
+            "IMPORT FROM 'f.csv' INTO t" + ("" if table else " KEY id") + " WITH (ignore_errors)"
+        ).notices
         assert "line 79" in str(notices)
         rows = con.execute("SELECT n FROM t ORDER BY n")
         assert rows.fetchall() == [(n,) for n in range(200)]

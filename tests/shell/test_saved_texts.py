@@ -44,7 +44,7 @@ def save(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mon
         (["run", "saved.kvql", ":memory:"], "saved.kvql:6:"),
         ([":memory:", "-f", "saved.kvql"], "saved.kvql:6:"),
         ([":memory:", "-c", "SOURCE 'saved.kvql'"], "saved.kvql:6:"),
-        ([":memory:", "-c", "IMPORT FROM 'saved.kvql'"], "1 row was rejected: line 6:"),
+        ([":memory:", "-c", "IMPORT FROM 'saved.kvql'"], "42601: line 6:"),
         (["check", "saved.kvql"], "saved.kvql:6:"),
         (["fmt", "saved.kvql"], "saved.kvql:6:"),
     ],

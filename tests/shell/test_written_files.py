@@ -20,12 +20,7 @@ QUERIES = "SELECT '=1+1' AS a, -5 AS n; SELECT '@x' AS b"
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "out", "err"),
-    [
-        (["csv"], "a,n\r\n=1+1,-5\r\nb\r\n@x\r\n", ["WARNING", "HINT"]),
-        (["tsv"], "a\tn\n=1+1\t-5\nb\n@x\n", []),
-        (["csv", "--escape-formulas"], "a,n\r\n'=1+1,-5\r\nb\r\n'@x\r\n", ["NOTICE"]),
-        (["tsv", "--escape-formulas"], "a\tn\n'=1+1\t-5\nb\n'@x\n", ["NOTICE"]),
-    ],
+    [(["tsv"], "a\tn\n=1+1\t-5\nb\n@x\n", []), (["csv"], "a,n\r\n'=1+1,-5\r\nb\r\n'@x\r\n", ["NOTICE"])],
 )
 def test_formulas_on_standard_output(kvql: Kvql, arguments: list[str], out: str, err: list[str]) -> None:
     done = kvql(":memory:", "--format", *arguments, "-c", QUERIES)

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 EMPTY_TEXT: Final = "\ud800"
 """Stands for the cell ``""``. No decoded text contains this character. An empty cell is NULL."""
+UNCALCULATED: Final = "#UNCALCULATED"
 _ONES: Final = bytes.maketrans(b"23456789", b"11111111")
 
 
@@ -24,6 +25,12 @@ class SheetText(str):
     """A cell that a sheet stores as a text."""
 
     __slots__ = ()
+
+
+class Uncalculated(str):
+    """A cell with a formula but no result. Its text is ``UNCALCULATED``, and ``name`` is its place, such as B2."""
+
+    name: str
 
 
 def is_blank(cell: str) -> bool:
@@ -71,10 +78,6 @@ class Block:
         """Return the cells of a column, each followed by LF. A cell may contain further ones."""
         return "\n".join(self.column(at)) + "\n" if self._count else ""
 
-    def lengths(self, at: int) -> set[int]:
-        """Return the different lengths that the cells of a column have, perhaps with their quotes."""
-        return set(map(len, self.column(at)))
-
     def shapes(self, at: int) -> Mapping[str, int]:
         """Count the shapes of the cells of a column. A shape is a cell in which any digit may have become 1, except a
         zero that follows no digit. So a column of numbers has few shapes, and they are spelled as its cells are."""
@@ -94,6 +97,12 @@ class Block:
         return Block(len(rows), lambda at: list(map(column(at).__getitem__, rows)), lambda at: row(rows[at]))
 
 
+def _is_split(row: Row, rows: Sequence[Row], width: int) -> bool:
+    """Return whether a row such as ``2,Lee, Jo,`` has an empty cell too many because of an unquoted comma."""
+    has_space = any(cell[:1] == " " and not is_blank(cell) for cell in row.cells[1:])
+    return has_space and len(row.cells) == width + 1 and any(len(other.cells) == width for other in rows)
+
+
 def block_of(rows: Sequence[Row], widths: range, *, keeps_blank: bool = False) -> Block:
     """Return rows that were read one by one. Those with one of these numbers of cells are filled up to the highest.
     Empty rows are left out, and so are empty cells behind the last column. With ``keeps_blank``, an empty
@@ -107,7 +116,7 @@ def block_of(rows: Sequence[Row], widths: range, *, keeps_blank: bool = False) -
             good.append(row)
         elif keeps_blank and not length(row.cells):
             failed.append(row)
-        elif count in widths or count > width >= length(row.cells):
+        elif count in widths or (count > width >= length(row.cells) and not _is_split(row, rows, width)):
             good.append(row._replace(cells=[*row.cells[:width], *[""] * (width - count)]))
         elif length(row.cells):
             failed.append(row)

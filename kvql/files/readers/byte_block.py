@@ -265,12 +265,6 @@ class ByteBlock(Block):
     def _texts(self, out: Array) -> list[str]:
         return self._text(out.tobytes()).split(chr(_APART))[:-1]
 
-    def lengths(self, at: int) -> set[int]:
-        cells = self._cells
-        index: Array = np.compress(self._counts > at, self._firsts + at)
-        lengths = cells.stops.take(index) - cells.before.take(index) - 1
-        return set(np.flatnonzero(np.bincount(lengths)).tolist())
-
     def shapes(self, at: int) -> Mapping[str, int]:
         out = self._bytes(at, _PADDING)
         if out.ndim == 1:

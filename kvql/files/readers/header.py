@@ -151,7 +151,13 @@ def _titles(rows: Sequence[Row], key_names: Collection[str]) -> int:
         is_label = "text" in (shapes := set(map(shape, row.cells))) and bool(shapes - {"text", ""})
         is_label = is_label and (is_apart or length(row.cells) < width) and has_only_names(rows[at + 1 :], width)
         if (names_key(row, key_names) and len(row.cells) >= width) or not (is_short or is_odd or is_lone or is_label):
-            return at if names_key(row, key_names) or is_header(row, rows[at + 1 :]) else 0
+            if names_key(row, key_names):
+                return at
+            # If the row above could be a header that is too short, this one must differ from the data.
+            above = rows[at - 1].cells if at and not _is_apart(rows, at - 1) else ()
+            has_values = not are_names([cell for cell in row.cells if not is_blank(cell)])
+            may_be_data = 1 < len(above) < len(row.cells) and are_names(above) and has_values
+            return at if is_header(row, rows[at + 1 :]) and not may_be_data else 0
     return 0
 
 
@@ -188,10 +194,7 @@ def has_row_names(rows: Sequence[Row], delimiter: str) -> bool:
     if len(set(names)) < len(names) or any(map(is_blank, names)) or all(length(row.cells) <= width for row in below):
         return False
     is_quoted = all(row.text.startswith('"') for row in rows)
-    # without quotes, the further cell may come from a decimal comma
-    is_split = delimiter == "," and all("".join(row.cells[-2:]).isdigit() for row in below)
-    are_counted = names == [str(n) for n in range(1, len(names) + 1)] and len(names) > 1 and not is_split
-    is_marked = is_quoted or (width > 1 and (are_counted or delimiter == "\t"))
+    is_marked = is_quoted or (width > 1 and delimiter == "\t")
     return (
         is_marked
         and are_names(header.cells)

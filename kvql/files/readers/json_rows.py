@@ -32,6 +32,7 @@ from kvql.files.pages import (
     Origin,
     Part,
     Reject,
+    is_code_fence,
     too_long,
     value_of,
 )
@@ -118,6 +119,7 @@ class JsonRows:
             )
         findings.options["encoding"] = texts.encoding_of(source.head(), options.encoding)
         findings.options["rows"] = self._shape.layout.value
+        findings.has_lines = self._shape.layout is Layout.LINES
         findings.has_names = self._shape.layout is Layout.MEMBERS
         if self._shape.path:
             findings.options["path"] = ".".join(self._shape.path)
@@ -187,7 +189,7 @@ class JsonRows:
             try:
                 deque(self._surveyed(), maxlen=0)
             except Error:
-                if self._options.has_date_format:  # otherwise the rows before the mistake are written first
+                if self._options.has_date_format:  # otherwise the rows before the mistake may be written first
                     raise
             self._times.decide(self._findings, is_for_query=self._options.is_for_query)
             self._findings, self._arrays, self._seen = Findings(), None, 0  # the notices must not be repeated
@@ -205,6 +207,9 @@ class JsonRows:
                 page = self._uniform_page(texts) or self._page(texts)
                 page.show_to(self._times)
                 yield page
+
+    def may_reject(self) -> bool:
+        return True
 
     def first_names(self) -> list[str]:
         with closing(self._texts(0)) as pages:
@@ -362,7 +367,7 @@ class JsonRows:
             for line, own, row in zip(lines, written, rows, strict=True):
                 if isinstance(row, Error):
                     page.add(line, own, row)
-                elif row and not row.isspace():
+                elif row and not row.isspace() and not is_code_fence(row):
                     page.add(line, own, self._decoded(line, row))
         for name in self._text_fields:
             page.make_text(name)

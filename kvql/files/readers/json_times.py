@@ -14,6 +14,7 @@ from kvql.files.options import Options
 from kvql.files.pages import ABSENT, Findings
 from kvql.files.readers.blocks import Block, Row
 from kvql.files.types.times import Times, TimeSurvey, note_unused_formats
+from kvql.files.undecided import Undecided
 from kvql.language.names import KEY, short
 from kvql.result import Notice, WarningNotice
 from kvql.values import date_texts, quote
@@ -85,7 +86,11 @@ class MemberTimes:
         is_alone = len(self._surveys) == 1 and not self._options.of_columns
         for name, survey in self._surveys.items():
             times = self._as_given(name) if name in self._examples else survey.decide(name, is_alone=is_alone)
-            if name.lower() in self._declared and not times.is_doubtful:
+            if times.cause:
+                findings.undecided[name] = Undecided(name, times.cause, times.hint, is_spelling=True, may_store=True)
+            if name.lower() in self._options.date_columns and times.form is not None:
+                times = times._replace(convert=self._given(name) or times.days, notice="")
+            elif name.lower() in self._declared and not times.is_doubtful:
                 times = times._replace(notice="")
             elif not self._format(name):
                 times = times.as_written(name, is_for_query=is_for_query, is_alone=is_alone)

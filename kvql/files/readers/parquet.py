@@ -79,6 +79,9 @@ class ParquetRows:
         found = os.stat(self._path) if os.path.exists(self._path) else None
         return found and (found.st_mtime_ns, found.st_size)
 
+    def may_reject(self) -> bool:
+        return True
+
     def first_names(self) -> list[str]:
         return list(self._kinds)
 

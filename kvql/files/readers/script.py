@@ -41,6 +41,8 @@ def statements(source: Source, options: Options, target: Target, reject: Reject)
             table = target.found
             exported = _exported(start) if table.defaulted or target.is_blank else Description()
             target.note_unused(exported)
+            if options.resumes:
+                target.resume(header.read(start))
             nulls = table.defaulted & exported.nullable
         else:
             target.plan(header.read(start))

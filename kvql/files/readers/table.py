@@ -13,7 +13,7 @@ from kvql.errors import Error
 from kvql.files import formulas
 from kvql.files.hints import add_option, with_option
 from kvql.files.options import ALIGNED, TEXT_CELLS, Options, Placement
-from kvql.files.pages import COLUMNS_MAX, HEADER_HINT, Findings, Origin
+from kvql.files.pages import COLUMNS_MAX, HEADER_HINT, Findings, Origin, is_code_fence
 from kvql.files.readers import header, totals
 from kvql.files.readers.blocks import EMPTY_TEXT, Block, Row, is_blank, length
 from kvql.files.readers.delimited import Delimited
@@ -146,6 +146,7 @@ class Table:
         if self._options.skip is None and (later := header.later_header(rows)) is not None:
             message = f"line {later.line} is read as a row, but may be the header: {self._shown(later)}"
             self._findings.warn(message, "to start at that line, " + add_option("skip", later.line - 1))
+            self._findings.header_hint = f"if line {later.line} is the header, " + add_option("skip", later.line - 1)
         if len(rows) < 3 or len(rows[1].cells) != len(rows[0].cells) or rows[1].cells == rows[0].cells:
             return 1
         row, nulls = rows[1], self._options.null or frozenset()
@@ -159,6 +160,7 @@ class Table:
         hint = "to skip it, " + add_option("header", 2)
         hint += "; to use it as the header, " + with_option("skip", row.line - 1)
         self._findings.warn(message, hint)
+        self._findings.header_hint = f"if line {row.line} is a second header row, " + add_option("header", 2)
         return 1
 
     def _header_rows_of_copy(self, rows: Sequence[Row], placement: Placement) -> int:
@@ -198,7 +200,7 @@ class Table:
 
     def first_blocks(self, size: int) -> Iterator[Block]:
         """Yield the same blocks for the first time, and then add the notices. The last rows decide about totals."""
-        held, done = None, 0
+        first, held, done = None, None, 0
         doubts = _doubts_of_copy(self._options)
         for block in self.blocks(size):
             doubts = [doubt for doubt in doubts if not self._has_noted(doubt, block)]
@@ -206,21 +208,36 @@ class Table:
                 yield block
                 continue
             if held is not None:
+                first = first or held
                 yield held
                 done += len(held)
             held = block
         if held is not None:
             if not self._options.totals:
-                every = self.blocks(size) if done else iter([held])
-                # in an export, a pair called "total" is a pair
-                drops = True if self._options.totals is False else False if self.names[0] == KEY else None
-                at = totals.last_total(held, self.width, done, every, self._findings, drops=drops)
-                self._total = None if at is None else done + at
+                self._look_for_totals(first or held, held, done, size)
             yield self._without_total(held, done)
         self._grid.note()
         for reason, (count, line) in self._left_out.items():
             verb = reason.format(*(("s", "was") if count == 1 else ("", "were")))
             self._findings.note(f"{counted(count, 'row')} {verb} skipped, {'first ' * (count > 1)}on line {line}")
+
+    def _look_for_totals(self, first: Block, last: Block, done: int, size: int) -> None:
+        """Raise an error if a row is a total, unless the option ``totals`` says what to do with it."""
+        if self.names[0] == KEY and self._options.totals is None:  # in an export, a pair called "total" is a pair
+            return
+
+        def blocks() -> Iterator[Block]:
+            return self.blocks(size) if done else iter([last])
+
+        bare = totals.unlabelled(last, self.width, done, blocks)
+        if self._options.totals is None:
+            totals.check(first, last, self.width, bare, blocks, self._findings)
+        elif bare is not None:
+            self._total = done + bare
+            row = last.row(bare)
+            self._findings.note(
+                f"line {row.line} was skipped because it is the total of the rows above: {self._shown(row)}"
+            )
 
     def _has_noted(self, doubt: _Doubt, block: Block) -> bool:
         text = block.text or ""
@@ -301,7 +318,7 @@ class Table:
 
     def failed(self, block: Block) -> list[tuple[Origin, Error]]:
         """Return the rows of a block that cannot be read."""
-        return [(self.origin(row), self._failure(row)) for row in block.failed]
+        return [(self.origin(row), self._failure(row)) for row in block.failed if not is_code_fence(row.text)]
 
     def _failure(self, row: Row) -> Error:
         if row.error and self._options.cells:
@@ -347,8 +364,8 @@ def _doubts_of_copy(options: Options) -> list[_Doubt]:
     if options.cells != TEXT_CELLS and not options.escape and "\\N" not in (options.null or ()):
         hint = "if they are PostgreSQL escape sequences, add (FORMAT text)"
         doubts.append(_Doubt(re.compile(r"\\[Ntnr\\]"), "backslash sequences are read literally", hint))
-    if options.cells and not options.escape_formulas:
-        hint = "if the file was written by EXPORT or COPY TO, add (ESCAPE_FORMULAS true)"
+    if not options.escape_formulas:
+        hint = "if the file was written by EXPORT, add (ESCAPE_FORMULAS true)"
         doubts.append(
             _Doubt(re.compile(r"""'(?<![^,;|"\t\r\n]')[-=+@]"""), "apostrophes before formulas are kept", hint)
         )

@@ -1,29 +1,35 @@
-"""Find the rows of a table that sum up others. A query would count their numbers twice."""
+"""Find the rows of a table that sum up others. A query would count their numbers twice.
+
+Such a row may also be data, so it is never dropped by a guess. If its label and its sums both say that it is a total,
+the user must choose with the option ``totals``.
+"""
 
 from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
+from kvql import errors
 from kvql.files.hints import add_option
 from kvql.files.pages import Findings
-from kvql.files.readers.blocks import Block, is_blank
+from kvql.files.readers.blocks import Block, Row, is_blank
 from kvql.language.names import counted
 from kvql.values.texts import shorten
 
 _TOTAL: Final = r"(?:sub-?)?total(?:s|e|es|t)?|totaal|(?:zwischen|gesamt|end)?summe|(?:ins)?gesamt(?:ergebnis|betrag)?"
-_WORDS: Final = rf"{_TOTAL}|sum|suma|summa|somme|soma|overall|razem|celkem|toplam|итого|всего|[合总總小][计計]|합계"
-_STEMS: Final = ("tota", "sum", "som", "gesamt", "overall", "razem", "celkem", "toplam")
+_WORDS: Final = rf"{_TOTAL}|sum|suma|summa|somme|soma|overall|razem|celkem|toplam|итого|всего|[合总總小][计計]|합계|all"
+_STEMS: Final = ("tota", "sum", "som", "gesamt", "overall", "razem", "celkem", "toplam", "all")
 """Each of these words in ASCII contains one of them."""
-_LABEL: Final = rf"(?i)\W*(?:(?:.* )?(?:{_TOTAL})(?: g[eé]n?[eé]?ral)?|{_WORDS})\W*"
+_OF_WHAT: Final = r"g[eé]n?[eé]?ral|amount|costs?|expenses|income|revenue|sales|(?:for|of|all) .*|\(.*"
+_LABEL: Final = rf"(?i)\W*(?:(?:.* )?(?:{_TOTAL})(?: (?:{_OF_WHAT}))?|sub-?total .*|all [a-z]+s|{_WORDS})\W*"
 """Matches a cell that can hardly be anything else."""
-_MENTION: Final = rf"(?i)\b(?:{_WORDS}|all)\b"
 _AMOUNT: Final = r"[^\w.,]*[0-9][0-9.,'\s]*\W*"
-_LAST_ROWS: Final = 200
-_COLUMNS_MAX: Final = 3
-"""The number of columns that are summed up in a file with several blocks."""
+_OUTER_ROWS: Final = 200
+"""A file with totals has one among so many rows at its start or its end."""
+_COLUMNS_MAX: Final = 8
+"""The number of columns that are summed up."""
 
 
 def _is_amount(cell: str) -> bool:
@@ -43,43 +49,75 @@ def labelled(block: Block, width: int) -> list[int]:
     return [at for at in sorted(found) if any(map(_is_amount, block.row(at).cells))]
 
 
-def last_total(
-    block: Block, width: int, done: int, blocks: Iterator[Block], findings: Findings, *, drops: bool | None
-) -> int | None:
-    """Return the index of a row that must be left out of the last block, and add a notice about it, or about rows that
-    may be totals. ``done`` rows stand before the block, and ``blocks`` yields all. ``drops`` says whether a likely
-    total is left out; if it is None, only a clear one is."""
-    tail = block.only(range(max(0, len(block) - _LAST_ROWS), len(block)))
-    rows = list(zip(*map(tail.column, range(width)), strict=True))
-    # remarks may follow the total
-    at = next((at for at in range(len(rows))[:-6:-1] if any(map(_is_amount, rows[at]))), None)
-    doubtful, left_out = labelled(tail, width), None
-    if at is not None and (above := done + len(block) - len(rows) + at):
-        amounts = {column: cell for column, cell in enumerate(rows[at]) if _is_amount(cell)}
-        words = [cell for cell in rows[at] if not is_blank(cell) and not _is_amount(cell)]
-        has_label = any(re.search(_MENTION, word[:80]) for word in words)
-        is_bare = not words and is_blank(rows[at][0]) and above > 1
-        if has_label or is_bare or (not done and above > 2 and len(amounts) > 1):
-            amounts = dict(list(amounts.items())[-_COLUMNS_MAX:]) if done else amounts
-            count = _count_sums(amounts, blocks, above)
-            is_likely = count > (not is_bare and not has_label) and (has_label or 2 * count > len(amounts))
-            is_clear = (has_label and (above > 1 or at in doubtful)) or (is_bare and count > 1)
-            if is_likely and (is_clear if drops is None else drops):
-                row = tail.row(at)
-                message = f"line {row.line} was skipped because it is the total of the rows above: {shorten(row.text)}"
-                if drops:
-                    findings.note(message)
-                else:
-                    findings.warn(message, "to keep it, " + add_option("totals", True))
-                doubtful, left_out = [other for other in doubtful if other != at], len(block) - len(rows) + at
-            elif is_likely:
-                doubtful = sorted({*doubtful, at})
-    if doubtful:
-        row, more = tail.row(doubtful[0]), len(doubtful) - 1
-        message = f"line {row.line} looks like a total, but is read as a row: {shorten(row.text)}"
+def check(
+    first: Block, last: Block, width: int, bare: int | None, blocks: Callable[[], Iterator[Block]], findings: Findings
+) -> None:
+    """Raise 22023 if a row is a total. ``bare`` comes from ``unlabelled``, and ``blocks`` reads the whole file."""
+    head = first.only(range(min(len(first), _OUTER_ROWS)))
+    tail = last.only(range(max(0, len(last) - _OUTER_ROWS), len(last)))
+    suspects = {row.line: row for part in (head, tail) for row in map(part.row, labelled(part, width))}
+    columns = list(dict.fromkeys([at for row in suspects.values() for at in _amounts(row.cells)]))
+    total = _agreeing(blocks(), width, columns[:_COLUMNS_MAX]) if columns else None
+    if bare is not None and len(_amounts(last.row(bare).cells)) > 1:
+        total = total or last.row(bare)
+    if total is not None:
+        message = f"line {total.line} looks like a total of other rows: {shorten(total.text)}"
+        hint = "to skip totals, " + add_option("totals", False) + "; to keep them, " + add_option("totals", True)
+        raise errors.error(errors.INVALID, message, hint=hint)
+    if bare is not None:  # a single sum may be a coincidence
+        message = f"line {last.row(bare).line} looks like a total, but is read as a row: {shorten(last.row(bare).text)}"
+        findings.warn(message, "to skip it, " + add_option("totals", False))
+    if suspects:
+        row, more = suspects[min(suspects)], len(suspects) - 1
+        message = f"line {row.line} is read as a row, because it isn't the sum of other rows: {shorten(row.text)}"
         message += f"; so {'is' if more == 1 else 'are'} {counted(more, 'later row')}" * bool(more)
-        findings.warn(message, "to skip totals, " + add_option("totals", False))
-    return left_out
+        findings.note(message, "to skip totals, " + add_option("totals", False))
+
+
+def _amounts(cells: Sequence[str]) -> list[int]:
+    """Return the columns in which a total has its sums. A number before the label is more likely an ID."""
+    columns = [at for at, cell in enumerate(cells) if _is_amount(cell)]
+    label = next((at for at, cell in enumerate(cells) if len(cell) < 80 and re.fullmatch(_LABEL, cell)), 0)
+    return [at for at in columns if at > label] or columns
+
+
+def _agreeing(blocks: Iterator[Block], width: int, columns: Sequence[int]) -> Row | None:
+    """Return a labelled row that has the sum of the rows next to it, up to the next label, or of all other rows."""
+    run, whole = _Sums(columns), _Sums(columns)
+    first = previous = None
+    for block in blocks:
+        cells = {at: block.column(at) for at in columns}
+        start = 0
+        for end in (*labelled(block, width), len(block)):
+            for sums in (run, whole):
+                sums.add({at: "\n".join(cells[at][start:end]) for at in columns}, end - start)
+            if end < len(block):
+                row = block.row(end)
+                if previous is not None and run.matches(previous.cells):
+                    return previous
+                if run.matches(row.cells) or whole.matches(row.cells):
+                    return row
+                first, previous, run = first or row, row, _Sums(columns)
+            start = end + 1
+    if previous is not None and run.matches(previous.cells):
+        return previous
+    return first if first is not None and whole.matches(first.cells) else None
+
+
+def unlabelled(last: Block, width: int, done: int, blocks: Callable[[], Iterator[Block]]) -> int | None:
+    """Return the index of the last row if it has nothing but the sums of its columns. ``done`` rows precede
+    the block."""
+    at = len(last) - 1
+    cells = [column[0] for column in map(last.only([at]).column, range(width))]
+    columns = [column for column, cell in enumerate(cells) if not is_blank(cell)]
+    if not columns or 0 in columns or done + at < 2 or not all(_is_amount(cells[one]) for one in columns):
+        return None
+    sums, count = _Sums(columns[:_COLUMNS_MAX]), done + at
+    for block in blocks():
+        some = block if len(block) <= count else block.only(range(count))
+        sums.add({column: some.joined(column) for column in columns[:_COLUMNS_MAX]}, len(some))
+        count -= len(some)
+    return at if sums.matches(cells) >= min(2, len(columns)) else None
 
 
 def _numbers(cells: str, mark: str) -> Sequence[str]:
@@ -88,21 +126,25 @@ def _numbers(cells: str, mark: str) -> Sequence[str]:
     return re.findall(r"(?m)^-?(?:[0-9]{1,30}(?:\.[0-9]*)?|\.[0-9]+)$", digits)
 
 
-def _count_sums(amounts: Mapping[int, str], blocks: Iterator[Block], count: int) -> int:
-    """Return how many of the cells of a row are the sum of their column in the first ``count`` rows."""
-    sums = {(at, mark): 0.0 for at, cell in amounts.items() for mark in ".," if _numbers(cell, mark)}
-    for block in blocks:
-        some, count = block if len(block) <= count else block.only(range(count)), max(0, count - len(block))
-        for at in amounts:
-            cells, own = some.joined(at), None
-            for mark in [mark for mark in ".," if (at, mark) in sums]:
-                if own is None or "," in cells or "." in cells:
-                    own = math.fsum(map(float, _numbers(cells, mark)))
-                sums[at, mark] += own
-    matches = set()
-    for (at, mark), found in sums.items():
-        total = _numbers(amounts[at], mark)[0]
-        rounding = 0.51 / 10 ** len(total.partition(".")[2]) if "." in total else 0
-        if float(total) and math.isclose(found, float(total), rel_tol=1e-12, abs_tol=rounding):
-            matches.add(at)
-    return len(matches)
+class _Sums:
+    """The sums of some columns. The decimal separator isn't known yet, so each column has a sum for both."""
+
+    def __init__(self, columns: Sequence[int]) -> None:
+        self._sums = {(at, mark): 0.0 for at in columns for mark in ".,"}
+        self._rows = 0
+
+    def add(self, lines: dict[int, str], rows: int) -> None:
+        self._rows += rows
+        for at, mark in self._sums:
+            self._sums[at, mark] += math.fsum(map(float, _numbers(lines[at], mark)))
+
+    def matches(self, cells: Sequence[str]) -> int:
+        """Return how many cells of a row are the sum of their column."""
+        amounts, matches = _amounts(cells), set()
+        for (at, mark), found in self._sums.items():
+            for total in _numbers(cells[at], mark) if at in amounts else ():
+                # each of the rows may have been rounded
+                rounding = 0.51 * min(self._rows, 10) / 10 ** len(total.partition(".")[2]) if "." in total else 0
+                if float(total) and math.isclose(found, float(total), rel_tol=1e-12, abs_tol=rounding):
+                    matches.add(at)
+        return len(matches)

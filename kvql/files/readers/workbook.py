@@ -12,19 +12,21 @@ import zipfile
 import zlib
 from collections.abc import Iterator
 from datetime import date, datetime, time, timedelta
-from itertools import islice
+from itertools import chain, islice, repeat
 from typing import TYPE_CHECKING, Any, Final
+from xml.etree.ElementTree import ParseError
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.files.formats import OLD_WORKBOOK
-from kvql.files.hints import add_option
+from kvql.files.hints import add_option, with_option
 from kvql.files.options import Options
 from kvql.files.pages import ROWS_MAX, Findings
-from kvql.files.readers.blocks import Block, Row, SheetText, block_of
+from kvql.files.readers.blocks import EMPTY_TEXT, Block, Row, SheetText, block_of
 from kvql.files.readers.header import SAMPLE_ROWS
+from kvql.files.readers.xlsx_cells import duration_text, exact_cells
 from kvql.files.source import Source
-from kvql.language.names import counted, listed
+from kvql.language.names import listed
 from kvql.support.packages import install_hint
 from kvql.values import display, quote
 
@@ -38,10 +40,8 @@ _CELL: Final = re.compile(
 )
 """Matches a cell that has more than a style, with its column and row if it names them."""
 _ROW: Final = re.compile(rb"""\br\s*=\s*["']([0-9]{1,10})""")
-_NO_VALUE: Final = re.compile(rb"""\st=["']e["']|</f>(?:<v ?/>|<v></v>|</c>)""")
 _OF_ODS: Final = re.compile(rb"<(/?)(?:\w+:)?(table|table-row|(?:covered-)?table-cell)(\s[^<>]*)?>")
 _REPEATED: Final = re.compile(rb"""-repeated\s*=\s*["']([0-9]{1,18})""")
-_EMPTY_TEXT: Final = re.compile(rb"""t="str"[^<>]*><f[^<]*</f><v(?: ?/>|></v>)""")
 
 
 class Sheet:
@@ -53,7 +53,8 @@ class Sheet:
         path = source.plain_path()
         # a sheet of an old workbook has at most 65,536 rows and 256 columns
         is_old = source.head().startswith(OLD_WORKBOOK)
-        without_value = 0 if is_old else _check_size(path, source)
+        if not is_old:
+            _check_size(path, source)
         try:
             import python_calamine as calamine
         except ImportError:
@@ -71,6 +72,7 @@ class Sheet:
                 sheets = (_load(book, name, with_merged=has_merged) for name in chosen)
                 self._sheet = next((sheet for sheet in sheets if sheet.height), None)
                 merged = self._sheet.merged_cell_ranges if self._sheet and has_merged else None
+                other = next((sheet.name for sheet in sheets if sheet.height > 1), None)
         except calamine.CalamineError as e:
             error = _damaged(source, e)
             error.hint = "if the workbook is password-protected, save a copy without the password" if is_old else None
@@ -79,26 +81,40 @@ class Sheet:
         self._merged = sorted(merged or ())
         self._filled: dict[bool, Row] = {}
         """The first row in which a merged cell was repeated, and the first in which one was not."""
+        self._exact: dict[int, dict[int, str]] = {}
+        """By line and column, the cells that the package doesn't return as they are stored."""
+        if self._sheet is not None and has_merged and not is_old:
+            try:
+                self._exact, findings.is_export = exact_cells(path, self._sheet.name, self._mark, source.check)
+            except (ParseError, LookupError, ValueError) as e:
+                raise _damaged(source, e) from None
         self.sample = list(islice(self._rows(1 + (options.skip or 0)), SAMPLE_ROWS))
-        if without_value:
-            message = f"the workbook has {counted(without_value, 'cell')} with an error or a formula without a result"
-            findings.warn(
-                f"{message}; such cells are read as NULL",
-                "to calculate the formulas, open and save the file in a spreadsheet application",
-            )
         if self._sheet is not None:
             findings.options["sheet"] = name = self._sheet.name
             others = [other for other in wanted if other != name]
             if others and options.sheet is None:
                 message = f"only the sheet {quote(name)} is read; the workbook also has {listed([*map(quote, others)])}"
                 findings.note(message, "to read a different sheet, " + add_option("sheet", others[0]))
+            if other is not None:
+                message = f"the workbook has several sheets with data, such as {quote(name)} and {quote(other)}"
+                hint = "choose one: " + with_option("sheet", name) + " or " + with_option("sheet", other)
+                findings.other_sheets = errors.error(errors.INVALID, message, hint=hint)
 
     def _rows(self, first_line: int) -> Iterator[Row]:
         rows = () if self._sheet is None else self._sheet.iter_rows()
         start, width = ((self._sheet.start or (0, 0)), self._sheet.width) if self._sheet else ((0, 0), 0)
         merged, current = self._merged[::-1], dict[int, tuple[int, int, Any]]()
-        for line, values in enumerate(rows, 1):
-            left = start[1] if len(values) == width else 0  # the empty columns on the left may be missing
+        # The package leaves out the empty rows and columns around the data, which may have uncalculated formulas.
+        columns = [at for cells in self._exact.values() for at in cells]
+        left, right = min([start[1], *columns]), max([start[1] + width - 1, *columns]) + 1
+        last_line = max(self._exact, default=0)
+        for line, given in enumerate(chain(rows, repeat(None)), 1):
+            if given is None and line > last_line:
+                return
+            values: list[Any] = given or []
+            if len(values) != right - left or left != start[1]:
+                values = [""] * (start[1] * (len(values) == width)) + values
+                values = (values + [""] * right)[left:right]
             while merged and merged[-1][0][0] < line:
                 (_, first), (last, end) = merged.pop()
                 if 0 <= first - left < len(values) and values[first - left] != "":
@@ -109,7 +125,9 @@ class Sheet:
             changes = [self._fill(values, at, *cell[1:]) for at, cell in current.items() if is_data]
             if line >= first_line:
                 cells = [SheetText(one) if type(one) is str else _text(one, self._mark) for one in values]
-                yield (row := Row(line, re.sub("[\r\n]+", " ", "\t".join(cells)), cells))
+                for at, cell in self._exact.get(line, {}).items():
+                    cells[at - left] = cell
+                yield (row := Row(line, re.sub(f"[\r\n{EMPTY_TEXT}]+", " ", "\t".join(cells)), cells))
                 self._filled = {change: row for change in changes if change is not None} | self._filled
 
     def _fill(self, values: list[Any], at: int, more_columns: int, value: Any) -> bool | None:
@@ -151,14 +169,11 @@ def _load(book: CalamineWorkbook, name: str, *, with_merged: bool) -> CalamineSh
 
 def _text(value: Any, mark: str) -> str:
     if type(value) is float:
-        return (f"{value:.15g}" if abs(value) < 1e15 else display(value)).replace(".", mark)  # Excel shows 15 digits
+        return repr(value + 0.0).removesuffix(".0").replace(".", mark)  # adding zero removes the sign of -0.0
     if isinstance(value, datetime | date | time):
         return value.isoformat()
     if isinstance(value, timedelta):
-        seconds, millis = divmod(round(abs(value) / timedelta(milliseconds=1)), 1000)  # Excel keeps milliseconds
-        sign = "-" if value < timedelta(0) else ""
-        fraction = f".{millis:03}".rstrip("0") if millis else ""
-        return f"{sign}{seconds // 3600}:{seconds // 60 % 60:02}:{seconds % 60:02}{fraction}"
+        return duration_text(value)
     return display(value)
 
 
@@ -176,10 +191,9 @@ def _damaged(source: Source, cause: Exception) -> Error:
     return errors.error(errors.INVALID, f"{source.name} is not a valid Excel workbook: {cause}")
 
 
-def _check_size(path: str, source: Source) -> int:
-    """Raise an error if a file is not a workbook, or if a sheet would take too much memory. Return the number of cells
-    that the package gives as empty, although they have an error or a formula."""
-    hint, without_value = "save the sheet as CSV", 0
+def _check_size(path: str, source: Source) -> None:
+    """Raise an error if a file is not a workbook, or if a sheet would take too much memory."""
+    hint = "save the sheet as CSV"
     try:
         with zipfile.ZipFile(path) as archive:
             parts = archive.infolist()
@@ -195,20 +209,18 @@ def _check_size(path: str, source: Source) -> int:
                     hint=hint,
                 )
             for part in parts:
-                area, count = _measure(archive, part, source) if "sheet" in part.filename.lower() else (0, 0)
+                area = _measure(archive, part, source) if "sheet" in part.filename.lower() else 0
                 area = _measure_ods(archive, part, source) if part.filename == "content.xml" else area
-                without_value += count
                 if area > CELLS_MAX:
                     message = f"the sheet has too many cells (the limit is {CELLS_MAX:,}, including empty cells)"
                     raise errors.error(errors.TOO_COMPLEX, message, hint=hint)
     except (zipfile.BadZipFile, zlib.error, NotImplementedError, RuntimeError, EOFError) as e:
         raise _damaged(source, e) from None
-    return without_value
 
 
-def _measure(archive: zipfile.ZipFile, part: zipfile.ZipInfo, source: Source) -> tuple[int, int]:
-    """Return the number of cells from A1 to the last row and column with a value, and of cells that lack theirs."""
-    letters, last_row, any_row, unplaced, without_value, rest = {b"A"}, 0, 0, 0, 0, b""
+def _measure(archive: zipfile.ZipFile, part: zipfile.ZipInfo, source: Source) -> int:
+    """Return the number of cells from A1 to the last row and column with a value."""
+    letters, last_row, any_row, unplaced, rest = {b"A"}, 0, 0, 0, b""
     with archive.open(part) as file:
         while text := rest + (data := file.read(1 << 20)):
             source.count(0)
@@ -219,9 +231,8 @@ def _measure(archive: zipfile.ZipFile, part: zipfile.ZipInfo, source: Source) ->
             last_row = max([last_row, *[int(row) for row in {row for _, row in cells} if row]])
             any_row = max([any_row, *map(int, _ROW.findall(text))])
             unplaced += cells.count((b"", b""))
-            without_value += len(_NO_VALUE.findall(text)) - len(_EMPTY_TEXT.findall(text))
-    width = max([sum([(c % 32) * 26**at for at, c in enumerate(name[::-1])]) for name in letters])
-    return (max(last_row, any_row) if unplaced else last_row) * width, without_value
+    width: int = max([sum([(c % 32) * 26**at for at, c in enumerate(name[::-1])]) for name in letters])
+    return (max(last_row, any_row) if unplaced else last_row) * width
 
 
 def _measure_ods(archive: zipfile.ZipFile, part: zipfile.ZipInfo, source: Source) -> int:

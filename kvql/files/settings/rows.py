@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 from typing import Any, Final
@@ -25,6 +26,8 @@ from kvql.values import Type, as_json
 from kvql.values.limits import check_text
 
 _OVERRIDDEN: Final = WarningNotice("only the last value of each duplicate key is kept", "remove the duplicate lines")
+_ODD_SPACE: Final = re.compile(r"""(?m)^[^"'#\n]*?[\xa0\u2007\u202f]""")
+"""Matches a line up to a no-break space that is neither in quotes nor in a comment."""
 _REPEATED: Final = Notice("these keys are set more than once, to the same value")
 
 
@@ -39,6 +42,33 @@ def settings_rows(
     """Return the reader for a settings file. A YAML list has the same rows as a JSON array."""
     module: Any = module_of(form)
     text = _text_of(source, options.encoding, findings)
+    try:
+        return _parsed(module, text, source, form, options, findings, key_names, declared)
+    except Error as e:
+        raise _with_odd_space(e, text) if form in (formats.YAML, formats.TOML) else e from None
+
+
+def _with_odd_space(error: Error, text: str) -> Error:
+    """Name a no-break space in a file that can't be parsed. It looks like a space, but is an ordinary character."""
+    found = _ODD_SPACE.search(text)
+    if found is None or error.sqlstate not in (errors.SYNTAX, errors.INVALID):
+        return error
+    line = text.count("\n", 0, found.end()) + 1
+    error.message += f"; line {line} has a no-break space (U+{ord(found[0][-1]):04X})"
+    error.hint = "replace it with an ordinary space"
+    return error
+
+
+def _parsed(
+    module: Any,
+    text: str,
+    source: Source,
+    form: str,
+    options: Options,
+    findings: Findings,
+    key_names: Collection[str],
+    declared: Mapping[str, Type],
+) -> Rows:
     remarks = Remarks(source.check)
     if form == formats.YAML and module.is_list(text, remarks):
         if options.layout not in (None, "arrays"):
@@ -78,6 +108,9 @@ class SettingsRows:
         for batch in self._batches():
             values = [one.json for one in batch]
             yield MemberPage([one.line for one in batch], values, values, [one.key for one in batch])
+
+    def may_reject(self) -> bool:
+        return True
 
     def first_names(self) -> list[str]:
         return [KEY, VALUE]

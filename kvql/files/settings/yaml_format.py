@@ -40,6 +40,8 @@ _CORE: Final = {
     ),
     "str": re.compile("(?s).*"),
 }
+_CODE: Final = re.compile(r"[-+]?0[0-9]+|\+[0-9]{5,}|[0-9]{5,}[eE][0-9]+")
+"""Matches file modes, postcodes, phone numbers and hashes, which would lose their meaning as numbers."""
 _TYPED_IN_1_1: Final = re.compile(
     r"(?i)yes|no|on|off|[-+]?(?:0b[01_]+|0x[0-9a-f_]+|[0-9][0-9_]*+(?::[0-5]?[0-9])*(?:\.[0-9_]*)?)"
 )
@@ -117,7 +119,7 @@ def _kind(event: Any) -> str:
     if isinstance(event, events.ScalarEvent):
         fitting = [kind for kind, pattern in _CORE.items() if pattern.fullmatch(event.value)]
         if event.tag is None and event.style is None:
-            return fitting[0]
+            return "str" if _CODE.fullmatch(event.value) else fitting[0]
     else:
         fitting = ["map" if isinstance(event, events.MappingStartEvent) else "seq"]
     if event.tag in (None, "!"):
@@ -199,6 +201,7 @@ class _Composer:
         if kind != "str":
             return written.lower() if kind == "bool" else "null"
         is_plain = event.style is None and event.tag is None
+        is_plain &= not _CODE.fullmatch(written)
         if is_plain and (_TYPED_IN_1_1.fullmatch(written) or (not self._detects_dates and _DATE.fullmatch(written))):
             self._remarks.add(_TEXTS, f"{short(written)} (line {_line(event)})")
         return as_json(_text(event))
@@ -233,6 +236,8 @@ class _Composer:
         return _Node("{" + ", ".join([f"{as_json(key)}: {one.json}" for key, one in members.items()]) + "}", members)
 
     def _key(self, event: Any) -> str:
+        if isinstance(event, events.ScalarEvent) and event.style is None and event.value.startswith("\xa0"):
+            raise _refusal(event, "a key is indented with something other than spaces")
         if isinstance(event, events.AliasEvent) and (text := self._alias(event).json).startswith('"'):
             return str(json.loads(text))
         if not isinstance(event, events.ScalarEvent):

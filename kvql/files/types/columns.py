@@ -111,6 +111,8 @@ class Column:
         """Whether PostgreSQL's rules apply: only NULL is NULL, and a number has no other signs than its own."""
         self._has_own_decimal = options.decimal is not None
         self._has_own_nulls = any(options.null or ())
+        self.has_markers = bool(self._nulls) or not (self._is_text or reading.is_plain)
+        """Whether a cell that isn't empty may be NULL."""
         self.can_fail = reading.is_given and not self._is_text and not reading.is_plain
 
     def texts(self, block: Block) -> Sequence[str | None]:
@@ -318,6 +320,10 @@ class TablePage:
             return None
         columns, are_stored = zip(*found, strict=True)
         return ObjectColumns.of(names, columns, len(self), is_stored=all(are_stored))
+
+    def may_be_wrong(self) -> bool:
+        """Return false if ``wrong`` would find nothing. This is much quicker for the usual cells."""
+        return any(column.can_fail and column.members(self._block) is None for column in self._columns.values())
 
     def wrong(self) -> dict[int, Error]:
         """Return the rows with a cell that does not have the type that the user has given."""

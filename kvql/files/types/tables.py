@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from array import array
-from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from functools import cached_property
+from typing import Final
 
 from kvql import ast
 from kvql.files import formats
@@ -16,10 +18,14 @@ from kvql.files.readers.blocks import Block
 from kvql.files.readers.delimited import Delimited
 from kvql.files.readers.table import Grid, Table
 from kvql.files.source import Source
-from kvql.files.types.columns import TablePage
-from kvql.files.types.survey import Evidence, Survey
+from kvql.files.types.columns import Column, TablePage
+from kvql.files.types.survey import Evidence, SharedCounts, Survey
 from kvql.language.names import KEY, exact
+from kvql.node import found
 from kvql.values import Type
+
+_EXPORTED: Final = re.compile(rb"key[^\n]*(?:\r\n|\Z)").match
+"""Matches the header that EXPORT writes, which may be longer than the start of the file."""
 
 
 class TableRows:
@@ -35,7 +41,9 @@ class TableRows:
         declared: Mapping[str, Type],
         *,
         as_pairs: bool,
+        shared: SharedCounts | None = None,
     ) -> None:
+        """The files of a pattern have ``shared`` counts. Call ``survey`` on all of them before reading any rows."""
         grid: Grid
         if form == formats.XLSX:
             from kvql.files.readers.workbook import Sheet
@@ -54,7 +62,13 @@ class TableRows:
         self._source, self._declared = source, declared
         self._grid = grid
         self._table = table = Table(grid, options, findings, names_in(key))
-        self._survey = Survey(table, options, findings, grid.delimiter)
+        findings.has_lines = True
+        if grid.delimiter:
+            findings.is_export = table.names[0] == KEY and _EXPORTED(source.head()) is not None
+        self._survey = Survey(table, options, findings, grid.delimiter, shared)
+        self._saved: list[tuple[int, Callable[[], Block]]] | None = None
+        self._has_nested_key = key is not None and any(len(one.parts) > 1 for one in found(key, ast.Column))
+        self._may_reject = False
         self._key = KEY if as_pairs and key is None and KEY in table.names and not options.generate_keys else None
         if isinstance(key, ast.Column) and (len(key.parts) == 1 or exact(key.parts[0]) not in table.names):
             self._key = ".".join(map(exact, key.parts))
@@ -77,19 +91,43 @@ class TableRows:
             self._survey.look_at(block)
             yield block
 
-    def __iter__(self) -> Iterator[Page]:
+    @cached_property
+    def _columns(self) -> dict[str, Column]:
+        """Read the file for the first time, and decide how IMPORT converts its columns."""
         self._source.passes = 2
-        deque(self._first_blocks(), maxlen=0)
-        columns = self._survey.columns(self._declared, self._key)
+        keys = [at for at, name in enumerate(self._table.names) if name.lower() == (self._key or "").lower()]
+        for block in self._first_blocks():
+            self._may_reject |= bool(block.failed) or any("\n\n" in "\n" + block.joined(at) for at in keys)
+        return self._survey.columns(self._declared, self._key)
+
+    def may_reject(self) -> bool:
+        columns = self._columns
+        key = columns.get(self._key or "")
+        if self._may_reject or self._has_nested_key or (key is not None and key.has_markers):
+            return True
+        if not any(column.can_fail for column in columns.values()):
+            return False
+        self._source.passes += 1
+        return any(TablePage(self._table, columns, one).may_be_wrong() for one in self._table.blocks(PIECE_LENGTH))
+
+    def __iter__(self) -> Iterator[Page]:
+        columns = self._columns
         for block in self._table.blocks():
             yield TablePage(self._table, columns, block)
 
-    def parts(self, reject: Reject) -> tuple[list[str], list[Part]]:
-        table, saved = self._table, []
+    def survey(self, reject: Reject) -> None:
+        """Read the file for the first time, for a query."""
+        self._saved = []
         for block in self._first_blocks():
-            for origin, error in table.failed(block):
+            for origin, error in self._table.failed(block):
                 reject(origin, error)
-            saved += [(len(block), table.saved(block))] if len(block) else []
+            if len(block):
+                self._saved.append((len(block), self._table.saved(block)))
+
+    def parts(self, reject: Reject) -> tuple[list[str], list[Part]]:
+        if self._saved is None:
+            self.survey(reject)
+        table = self._table
         columns = self._survey.columns(self._declared, self._key)
 
         def part(size: int, load: Callable[[], Block]) -> Part:
@@ -103,4 +141,4 @@ class TableRows:
                     return Part(len(kept), lambda: TablePage(table, columns, load().only(kept)))
             return Part(size, lambda: TablePage(table, columns, load()))
 
-        return list(columns), [part(*one) for one in saved]
+        return list(columns), [part(*one) for one in self._saved or ()]

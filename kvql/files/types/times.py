@@ -1,7 +1,7 @@
 """Find out whether a column of texts has dates or times, and whether they sort by time as they are written.
 
-The cells keep their spelling unless the option ``date_format`` is given. In a query, the server compares them by time.
-Nothing is guessed: ambiguous dates stay as they are, with a notice.
+A query shows the cells as they are written, and the server compares them by time. Dates that are stored are converted
+to ISO 8601, which sorts correctly as text. Nothing is guessed: a column of ambiguous dates is undecided.
 """
 
 from __future__ import annotations
@@ -19,12 +19,21 @@ from kvql.files.readers.blocks import EMPTY_TEXT, Block
 from kvql.language.names import short
 from kvql.values import TIMES_AS_WRITTEN, date_texts, quote
 from kvql.values.date_texts import DATE, DAY_FIRST, MONTH_FIRST, TIMESTAMP, Converter, TimeForm
-from kvql.values.texts import NULL_MARKERS, shorten
+from kvql.values.texts import DASHES, NULL_MARKERS, shorten
 
 _ENOUGH: Final = 200
 """So many cells show whether a column has times."""
 _OFFSETS: Final = re.compile(r"(?m):[0-9]{2}[.,0-9]* ?(?:[AP]M ?)?([-+][0-9:]{2,5}) *$").findall
 _VERSION: Final = re.compile(r"[0-9]{1,2}\.[0-9]\.[0-9]{2}").fullmatch
+_ABOVE_12: Final = "(?:1[3-9]|[2-9][0-9])[-/.]"
+_CONTRADICTS: Final = {
+    DAY_FIRST: re.compile(rf"\n *[0-9][0-9]?[-/.]{_ABOVE_12}").search,
+    MONTH_FIRST: re.compile(rf"\n *{_ABOVE_12}").search,
+}
+_SECONDS: Final = re.compile(r"(?<=[ T][0-9]{2}:[0-9]{2}:[0-9]{2})(?:[.,][0-9]+)?")
+_FRACTION: Final = re.compile(r":[0-9]{2}:[0-9]{2}[.,]([0-9]+)").search
+_ONES: Final = bytes.maketrans(b"023456789", b"111111111")
+_OTHERS_MAX: Final = 8
 _PADDABLE: Final = re.compile(
     r"([1-9][0-9]{3})([-/])([0-9]{1,2})\2([0-9]{1,2})(?:([ T])([0-9]{1,2})(:[0-9]{2}[-+:.0-9Z]{0,20}))?"
 ).fullmatch
@@ -45,6 +54,18 @@ class Times(NamedTuple):
     """Whether the cells also sort by time as they are written, as ``2026/01/05`` does."""
     unpadded: str = ""
     """One of the dates, if they begin with the year and some lack a leading zero."""
+    cause: str = ""
+    """Why the dates are ambiguous, if they are."""
+
+    @property
+    def are_dates(self) -> bool:
+        return self.form is not None and self.form.kind in (DATE, TIMESTAMP)
+
+    @property
+    def days(self) -> Converter:
+        """The conversion for a column of type ``date``, which keeps the day that is written and ignores the offset."""
+        order = self.form.order if self.form else ""
+        return lru_cache(maxsize=4096)(partial(date_texts.day_of, order=order))
 
     def as_written(self, name: str, *, is_for_query: bool, is_alone: bool = True) -> Times:
         """Return the decision without the conversion. A query leaves that to the server; a namespace has only texts."""
@@ -60,7 +81,7 @@ class Times(NamedTuple):
         return Times(form, notice=f"{notice}, so they do not sort chronologically", hint=hint, is_doubtful=True)
 
     def with_zeros(self, name: str) -> Times:
-        """Return the decision that only adds leading zeros, which the cells of CSV files and sheets always get."""
+        """Return the decision that only adds leading zeros, which a query shows for CSV files and sheets."""
         start = f"column {short(name)} has dates such as {shorten(self.unpadded)}"
         form = self.as_written(name, is_for_query=True).form
         return Times(form, _with_zeros, f"{start}; leading zeros are added so that they sort chronologically")
@@ -84,6 +105,13 @@ def _with_zeros(cell: str) -> str | None:
     return f"{found[1]}-{found[3]:0>2}-{found[4]:0>2}{clock}"
 
 
+def _with_fraction(cell: str, *, convert: Converter, digits: int) -> str | None:
+    """Convert a time, and pad its fraction of a second. Otherwise ``00.5Z`` would sort before ``00Z``."""
+    iso = convert(cell)
+    fraction = found[1] if (found := _FRACTION(cell)) else ""
+    return iso and _SECONDS.sub("." + fraction.ljust(digits, "0"), iso, count=1)
+
+
 def _first_date(cells: Iterable[str], is_wanted: Callable[[dict[str, str]], bool]) -> str:
     """Return the first date whose parts satisfy ``is_wanted``, or an empty string if there is none."""
     for cell in map(str.strip, cells):
@@ -93,16 +121,29 @@ def _first_date(cells: Iterable[str], is_wanted: Callable[[dict[str, str]], bool
     return ""
 
 
+def _parts_of(cell: str) -> dict[str, str] | None:
+    """Like ``date_texts.parts_of``, but also check that the numbers before a year can be a day and a month."""
+    parts = date_texts.parts_of(cell)
+    numbers = sorted([int(parts["first"]), int(parts["second"])]) if parts and "first" in parts else [1, 1]
+    return parts if 0 < numbers[0] <= 12 and numbers[1] <= 31 else None
+
+
 class TimeSurvey:
     """Looks at the cells of one column, block by block."""
 
     def __init__(self, nulls: frozenset[str] = frozenset()) -> None:
-        self._nulls = nulls | NULL_MARKERS | {"", EMPTY_TEXT}
+        self._nulls = nulls | NULL_MARKERS | DASHES | {"", EMPTY_TEXT}
         self._sorts = Counter[str]()
         self._example = ""
         self._year_last_example = ""
         self._short_year_example = ""
-        self._lengths: set[int] = set()
+        self._shape = b""
+        """A line that all cells of some block were like, apart from their digits."""
+        self.others: dict[str, int] = {}
+        """The first few cells that aren't dates or times, with their lines."""
+        self._fractions: set[int] = set()
+        """The numbers of digits that the fractions of seconds have."""
+        self._may_be_versions = True
         self._orders = [DAY_FIRST, MONTH_FIRST]
         """The orders that fit all dates which end with the year."""
         self._hours: set[int] = set()
@@ -111,6 +152,8 @@ class TimeSurvey:
         self._zones: set[str] = set()
         self._has_offsets = False
         self._has_seconds = False
+        self._has_minutes_only = False
+        self._has_z = False
         self._has_short_years = False
         self._marks: set[str] = set()
         self._lacks_zeros = False
@@ -125,7 +168,7 @@ class TimeSurvey:
 
     @property
     def is_settled(self) -> bool:
-        """Whether further cells need not be looked at."""
+        """Whether further cells can't change how the dates are converted."""
         if self._sorts.total() <= _ENOUGH:
             return False
         if not self.is_possible:
@@ -138,14 +181,25 @@ class TimeSurvey:
             trial._count(Counter(block.only(range(0, len(block), len(block) // (_ENOUGH + 1) or 1)).column(at)))
             if not trial.is_possible:
                 self._sorts[_OTHER] = len(block)
-        if self.is_settled:
+        if self._sorts.total() > _ENOUGH and not self.is_possible:
             return
-        if not self._is_as_before(block, at):
+        lines = block.joined(at)
+        others = self._sorts[_OTHER]
+        if (
+            self._sorts[_YEAR_LAST]
+            and self._orders
+            and (self._orders[1:] or _CONTRADICTS[self._orders[0]]("\n" + lines))
+        ):
+            self._count(Counter(block.column(at)))
+        elif not self._is_as_before(lines, len(block)):
             shapes = block.shapes(at)
-            needs_digits = any("first" in (date_texts.parts_of(shape.strip()) or ()) for shape in shapes)
+            is_first = not self._sorts[_YEAR_LAST]
+            needs_digits = is_first and any("first" in (date_texts.parts_of(one.strip()) or ()) for one in shapes)
             self._count(Counter(block.column(at)) if needs_digits else shapes)
+        if self._sorts[_OTHER] > others and self.is_possible:
+            self._find_others(block, at)
         if self._has_offsets and len(self._zones) < 2:
-            self._add_offsets(block.joined(at))
+            self._add_offsets(lines)
         if self._sorts and self.is_possible and not self._example:
             self._example = next(filter(date_texts.parts_of, map(str.strip, block.column(at))), "")
         # If a column mixes spellings, its first date may not be one of the ambiguous ones.
@@ -154,25 +208,38 @@ class TimeSurvey:
         if self.is_possible and self._has_short_years and not self._short_year_example:
             self._short_year_example = _first_date(block.column(at), lambda parts: len(parts.get("year", "")) == 2)
 
-    def _is_as_before(self, block: Block, at: int) -> bool:
-        """Return whether a block adds nothing. Cells of another spelling would have a new length."""
-        known = set(self._lengths)
-        self._lengths |= block.lengths(at)
-        return self._lengths == known and self._sorts.total() > _ENOUGH and not self._sorts[_YEAR_LAST]
+    def _is_as_before(self, lines: str, count: int) -> bool:
+        """Return whether a block adds nothing, because its cells differ from earlier ones only in their digits."""
+        shapes = lines.encode(errors="replace").translate(_ONES)
+        first = shapes[: shapes.find(b"\n") + 1]
+        if shapes != first * count:
+            return False
+        is_known = first == self._shape
+        self._shape = first
+        return is_known
+
+    def _find_others(self, block: Block, at: int) -> None:
+        cells = block.column(at)
+        for written in dict.fromkeys(cells):
+            if len(self.others) > _OTHERS_MAX:
+                return
+            cell = written.strip()
+            if cell not in self._nulls and cell not in self.others and _parts_of(cell) is None:
+                self.others[cell] = block.row(cells.index(written)).line
 
     def _count(self, cells: Mapping[str, int]) -> None:
         for written, count in cells.items():
             cell = written.strip()
             if cell not in self._nulls:
-                parts = None if _VERSION(cell) else date_texts.parts_of(cell)
+                # Once a column has shown that it has dates, 1.2.26 is one of them.
+                parts = None if _VERSION(cell) and self._may_be_versions else _parts_of(cell)
                 self._sorts[_OTHER if parts is None else self._sort(parts)] += count
 
     def _sort(self, parts: dict[str, str]) -> str:
+        is_padded = any(parts.get(name, "").startswith("0") and parts[name] != "0" for name in ("first", "second"))
+        self._may_be_versions &= "first" in parts and parts["mark"] == "." and "hour" not in parts and not is_padded
         if "first" in parts:
-            first, second = int(parts["first"]), int(parts["second"])
-            if not 0 < min(first, second) <= 12 or max(first, second) > 31:
-                return _OTHER
-            months = {DAY_FIRST: second, MONTH_FIRST: first}
+            months = {DAY_FIRST: int(parts["second"]), MONTH_FIRST: int(parts["first"])}
             self._orders = [order for order in self._orders if months[order] <= 12]
         if "hour" in parts:
             self._hours.add(len(parts["hour"]))
@@ -184,6 +251,9 @@ class TimeSurvey:
         if "hour" in parts:
             zone = parts.get("zone", "Z")
             self._gaps.add(parts["gap"])
+            self._fractions.add(max(0, len(parts.get("seconds", "")) - len(":00.")))
+            self._has_minutes_only |= "seconds" not in parts
+            self._has_z |= zone[-1].isalpha() and "zone" in parts
             self._is_iso &= len(parts["hour"]) == 2 and zone[0] in "Z+-"
             if zone[-1].isdigit():
                 self._has_offsets = True
@@ -204,7 +274,17 @@ class TimeSurvey:
 
     @property
     def has_times(self) -> bool:
-        return bool(self._example) and self.is_possible
+        return bool(self._example) and self.is_possible and not self._are_versions
+
+    @property
+    def _are_versions(self) -> bool:
+        """Whether the cells are like ``1.13.2020`` or ``2.10.15``. Dates with dots start with the day."""
+        return self._may_be_versions and (DAY_FIRST not in self._orders or self._has_short_years)
+
+    @property
+    def has_stray_clocks(self) -> bool:
+        """Whether some cells are times of day, and others dates."""
+        return 0 < self._sorts[_CLOCK] < self._sorts.total() - self._sorts[_OTHER]
 
     def decide(self, name: str, *, is_alone: bool = True) -> Times:
         """Return what to do with the column of this name. ``is_alone`` says that no other column has times."""
@@ -220,9 +300,13 @@ class TimeSurvey:
         form = TimeForm(TIMESTAMP, order, spelling) if self._hours else TimeForm(DATE, order)
         in_utc = len(self._zones) > 1
         is_mixed = len(self._gaps) > 1 or self._sorts[_YEAR_FIRST] < self._sorts.total() - self._sorts[_OTHER]
-        if self._is_iso and not in_utc and not is_mixed:
+        is_mixed |= self._has_z and self._has_seconds and self._has_minutes_only
+        needs_padding = (self._has_z or in_utc) and len(self._fractions) > 1
+        if self._is_iso and not (in_utc or is_mixed or needs_padding):
             return Times(form)
-        convert = partial(date_texts.as_iso, order=order, is_uniform=is_mixed, in_utc=in_utc)
+        convert: Converter = partial(date_texts.as_iso, order=order, is_uniform=is_mixed, in_utc=in_utc)
+        if any(self._fractions):
+            convert = partial(_with_fraction, convert=convert, digits=max(self._fractions))
         if (converted := convert(self._example)) is None:
             return Times()
         if in_utc:
@@ -230,6 +314,7 @@ class TimeSurvey:
         else:
             notice = f"{start}; they are converted to ISO 8601 so that they sort chronologically: {quote(converted)}"
         is_sorted = len(self._marks) == 1 and not (in_utc or is_mixed or self._lacks_zeros or self._has_halves)
+        is_sorted &= not needs_padding
         cached = lru_cache(maxsize=4096)(convert)
         unpadded = self._example if self._lacks_zeros and _with_zeros(self._example) else ""
         return Times(form, cached, notice, is_sorted=is_sorted, unpadded=unpadded)
@@ -239,7 +324,7 @@ class TimeSurvey:
             return "some begin with the day, and others with the month"
         if self._sorts[_YEAR_LAST] and len(self._orders) > 1:
             return "it is unclear whether the day or the month comes first"
-        return "their years have two digits" if self._has_short_years else ""
+        return "the years have two digits" if self._has_short_years else ""
 
     def _of_ambiguous_dates(self, name: str, cause: str, scope: str | None) -> Times:
         """Leave the cells as they are, and suggest the values of ``date_format`` that would convert them."""
@@ -256,9 +341,11 @@ class TimeSurvey:
             hint = "to convert them, set the date_format option to a pattern that matches them"
         else:
             hint = "use the same day and month order for every date in the column"
+        if len(spellings) > 1 or not forms:
+            hint += "; to treat them as strings, " + add_option("date_format", "", scope)
         start = f"column {short(name)} has dates such as {shorten(example)}"
         notice = f"{start}; they are kept as text and do not sort chronologically, because {cause}"
-        return Times(notice=notice, hint=hint, is_doubtful=True)
+        return Times(notice=notice, hint=hint, is_doubtful=True, cause=f"in dates such as {shorten(example)}, {cause}")
 
     def _of_clocks(self, name: str) -> Times:
         seconds = ":SS" if self._has_seconds else ""

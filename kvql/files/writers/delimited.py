@@ -14,14 +14,13 @@ from itertools import chain, islice
 from typing import Any, Final
 
 from kvql.files.formulas import SIGNS, is_formula
-from kvql.files.writers import Row, Write
+from kvql.files.writers import Row, Write, in_batches
 from kvql.language.names import VALUE
 from kvql.result import Notice
 from kvql.support.records import NamedTuple
 from kvql.values import Json, display
 from kvql.values.texts import shorten
 
-_BATCH_CHARACTERS: Final = 1 << 16
 _ESCAPED: Final = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
 _STARTS: Final = "'\"" + SIGNS
 """The characters with which a text begins if it may need an apostrophe."""
@@ -40,9 +39,8 @@ TSV: Final = Dialect("\t", "\n", False)
 
 @dataclass(slots=True)
 class Formulas:
-    """Counts the texts that a spreadsheet would run as formulas. With ``escapes``, they get an apostrophe."""
+    """Puts an apostrophe before the texts that a spreadsheet would run as formulas, and counts them."""
 
-    escapes: bool
     count: int = 0
     first: str = ""
 
@@ -50,9 +48,8 @@ class Formulas:
         # in a TSV without quotes, a spreadsheet would take the quotes of the text for those of the cell
         if not is_formula(text if dialect.has_quotes else text.lstrip('"')):
             return text
-        if self.escapes or text[0] != "'":
-            self.count, self.first = self.count + 1, self.first or text[:100]
-        return "'" + text if self.escapes else text
+        self.count, self.first = self.count + 1, self.first or text[:100]
+        return "'" + text
 
     def notice(self, hint: str | None = None) -> Notice:
         """Return the notice about the texts that were escaped."""
@@ -130,9 +127,6 @@ class Writer:
         return end.join(map(delimiter.join, zip(*columns, strict=True))) + end
 
     def write(self, rows: Iterable[Row], out: Write) -> None:
-        """Write rows as they arrive, in batches of about the same length."""
-        rows, count = iter(rows), 1
-        while batch := list(islice(rows, count)):
-            text = self.lines([self.cells(column) for column in zip(*batch, strict=True)])
-            out(text)
-            count = max(1, min(8 * count, count * _BATCH_CHARACTERS // len(text)))
+        """Write rows as they arrive."""
+        for batch in in_batches(rows):
+            out(self.lines([self.cells(column) for column in zip(*batch, strict=True)]))

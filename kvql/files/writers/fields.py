@@ -56,7 +56,7 @@ class TableWriter:
     def __init__(
         self, file: TextIO, dialect: Dialect, declared: Iterable[str], *, escapes: bool, may_flatten: bool
     ) -> None:
-        self.formulas = Formulas(escapes=True)
+        self.formulas = Formulas()
         self._file, self._writer = file, Writer(dialect, self.formulas if escapes else None)
         self.plain = PlainCells(dialect.delimiter)
         self._fields: dict[str, None] = {}

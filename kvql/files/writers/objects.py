@@ -7,20 +7,17 @@ text in ISO 8601.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
-from itertools import chain, count, islice
-from typing import Final
+from itertools import count
 
-from kvql.files.writers import Row, Write
+from kvql.files.writers import Row, Write, in_batches
 from kvql.values import as_json
-
-_BATCH_ROWS: Final = 500
 
 
 def write(columns: Sequence[str], rows: Iterable[Row], out: Write, *, lines: bool) -> None:
     """Write a whole result as JSON: an object on each line if ``lines`` is true, otherwise an array."""
-    rows, begun = iter(rows), False
-    for first in rows:
-        write_part(columns, chain([first], islice(rows, _BATCH_ROWS - 1)), out, lines=lines, begun=begun)
+    begun = False
+    for batch in in_batches(rows):
+        write_part(columns, batch, out, lines=lines, begun=begun)
         begun = True
     if not lines:
         out("\n]\n" if begun else "[]\n")

@@ -13,12 +13,11 @@ import tempfile
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from decimal import Decimal
-from itertools import islice
 from typing import Any, Final
 
 from kvql.files import parquet
 from kvql.files.parquet import Column
-from kvql.files.writers import Row
+from kvql.files.writers import Row, in_batches
 from kvql.language.names import KEY, VALUE, listed, quoted, short
 from kvql.result import Notice, ResultColumn
 from kvql.values import Json, Type, as_json, display, sql_types
@@ -26,7 +25,6 @@ from kvql.values.dates import without_midnights
 from kvql.values.sql_types import SqlType
 
 _DIGITS_MAX: Final = 38
-_BATCH_ROWS: Final = 500
 _KINDS: Final = {int: "integer", float: "float", bool: "boolean", bytes: "bytes", datetime: "timestamp", Json: "json"}
 _OF_STORED: Final = {
     Type.INTEGER: "integer", Type.DECIMAL: "decimal", Type.FLOAT: "float", Type.BOOLEAN: "boolean", Type.BYTES: "bytes",
@@ -110,13 +108,12 @@ class _Column:
 
 def write(path: str, names: Sequence[str], types: Sequence[ResultColumn], rows: Iterable[Row]) -> list[Notice]:
     """Write rows whose columns have different ``names``. Return a notice if values have become text."""
-    rows = iter(rows)
     columns = [_Column(one.declared, one.type) for one in types]
     pattern = "{" + ", ".join([f'"c{at}": %s' for at in range(len(names))]) + "}\n"
     with tempfile.TemporaryDirectory(prefix=".kvql-export-", dir=os.path.dirname(path)) as folder:
         # on Windows, the writer can open this file only after it is closed
         with open(os.path.join(folder, "rows.jsonl"), "w", encoding="utf-8", newline="") as spool:
-            while batch := list(islice(rows, _BATCH_ROWS)):
+            for batch in in_batches(rows):
                 cells = [column.cells(values) for column, values in zip(columns, zip(*batch, strict=True), strict=True)]
                 spool.writelines([pattern % row for row in zip(*cells, strict=True)])
         typed = [one.typed(name) for name, one in zip(names, columns, strict=True)]

@@ -9,17 +9,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from kvql.support.patterns import lazy_pattern
 from kvql.values import Type
 
 _LINES_LENGTH_MAX: Final = 4 << 20
 """Well below the length from which a row is an error."""
 _NUMBER_LENGTH_MAX: Final = 30
 """A JSON number of this length without an exponent is imported as it is written."""
-_UNPADDED_DATE: Final = lazy_pattern(
-    r'\0"?\s*[0-9]{4}[-/.](?:[0-9][-/.]|[0-9]{2}[-/.](?:[0-9](?![0-9])|[0-9]{2},?[ Tt]+[0-9]:))'
-)
-"""Matches the start of a cell such as ``2026-1-05``, which makes IMPORT add zeros to the dates of its column."""
 
 
 class PlainCells:
@@ -42,13 +37,9 @@ class PlainCells:
 
     def look_at_column(self, name: str, cells: Sequence[str], types: set[Type]) -> None:
         """Look at cells as they are written. ``types`` are those of their values."""
-        if not self.are_all or types.isdisjoint((Type.TEXT, Type.DECIMAL)):
+        if not self.are_all or Type.TEXT in types or Type.DECIMAL not in types:
             return
         joined = "".join(cells)
-        if Type.TEXT in types:
-            may_have_dates = any(mark in joined for mark in "-/.")
-            self.are_all = not (may_have_dates and _UNPADDED_DATE.search("\0".join(["", *set(cells)])))
-            return
         self.are_all = "e" not in joined and "E" not in joined and max(map(len, cells)) <= _NUMBER_LENGTH_MAX
         if "." in joined:
             self.with_fractions.add(name)

@@ -34,7 +34,7 @@ _MAIN: Final = f'xmlns="{_SCHEMAS}/spreadsheetml/2006/main"'
 _RELATION: Final = f"{_SCHEMAS}/officeDocument/2006/relationships"
 _TYPE: Final = "application/vnd.openxmlformats-officedocument.spreadsheetml"
 _PARTS: Final = {"workbook": "sheet.main", "worksheets/sheet1": "worksheet", "styles": "styles"}
-_STYLES: Final = (
+STYLES: Final = (
     f'<styleSheet {_MAIN}><numFmts count="2"><numFmt numFmtId="164" formatCode="yyyy-mm-dd hh:mm:ss"/>'
     '<numFmt numFmtId="165" formatCode="yyyy-mm-dd"/></numFmts>'
     '<fonts count="1"><font><sz val="11"/></font></fonts><fills count="2"><fill><patternFill patternType="none"/>'
@@ -55,7 +55,7 @@ def write(
         raise errors.error(errors.INVALID, f"invalid sheet name: {short(sheet)}", hint=hint)
     if len(names) > _COLUMNS_MAX:
         raise _too_large(f"too many columns for an Excel sheet (the limit is {_COLUMNS_MAX:,})")
-    letters, changed = list(map(_letters, range(len(names)))), dict[str, None]()
+    letters, changed = list(map(column_letters, range(len(names)))), dict[str, None]()
     with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as book:
         for name, text in _frame(sheet).items():
             book.writestr(name, _HEAD + text)
@@ -83,8 +83,8 @@ def _too_large(message: str) -> errors.Error:
     return errors.error(errors.TOO_COMPLEX, message, hint="export to .csv or .parquet")
 
 
-def _letters(column: int) -> str:
-    return (_letters(column // 26 - 1) if column >= 26 else "") + chr(ord("A") + column % 26)
+def column_letters(column: int) -> str:
+    return (column_letters(column // 26 - 1) if column >= 26 else "") + chr(ord("A") + column % 26)
 
 
 def _cell(value: Any) -> str | None:
@@ -137,5 +137,5 @@ def _frame(sheet: str) -> dict[str, str]:
         "_rels/.rels": relations(officeDocument="xl/workbook.xml"),
         "xl/_rels/workbook.xml.rels": relations(worksheet="worksheets/sheet1.xml", styles="styles.xml"),
         "xl/workbook.xml": f'<workbook {_MAIN} xmlns:r="{_RELATION}">{sheets}</workbook>',
-        "xl/styles.xml": _STYLES,
+        "xl/styles.xml": STYLES,
     }

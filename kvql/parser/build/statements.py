@@ -266,7 +266,7 @@ def copy(source: Name | ast.Select, path: ast.Operand, options: tuple[ast.Option
     form, options = without_format(options)
     if isinstance(source, Name):
         return ast.Export(path, source, None, form, options, is_copy=True, span=span)
-    return ast.Export(path, None, None, form, options, source, span=span)
+    return ast.Export(path, None, None, form, options, source, is_copy=True, span=span)
 
 
 def copy_columns_from(

@@ -8,6 +8,7 @@ users are statements.
 from __future__ import annotations
 
 import json
+import unicodedata
 from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import dataclass
@@ -70,7 +71,7 @@ def read(path: Path) -> list[Listed]:
     try:
         rows = json.loads(text)
     except ValueError as e:
-        raise UsersFileError(f"{path} is not valid JSON: {e}") from None
+        raise UsersFileError(f"{path} is not valid JSON: {_json_mistake(text, e)}") from None
     if not isinstance(rows, list):
         raise UsersFileError(f"{path} must contain a list of users, such as [{_EXAMPLE}]")
     users = [_listed(path, place, row) for place, row in enumerate(rows, 1)]
@@ -79,11 +80,34 @@ def read(path: Path) -> list[Listed]:
     return users
 
 
+def _json_mistake(text: str, error: ValueError) -> str:
+    """Name the mistake where it is a common one. The decoder only says what it expected."""
+    if not text.strip():
+        return f"the file is empty; it must contain a list of users, such as [{_EXAMPLE}]"
+    if not isinstance(error, json.JSONDecodeError):
+        return str(error)
+    found = text[error.pos : error.pos + 1]
+    before = text[: error.pos].rstrip()
+    after = text[error.pos + 1 :].lstrip()
+    if (before.endswith(",") and found in ("]", "}")) or (found == "," and after.startswith(("]", "}"))):
+        cause = "remove the comma before the closing bracket"
+    elif found in ("#", "/"):
+        cause = "JSON has no comments"
+    elif found in ("'", "‘", "’", "“", "”", "„"):
+        cause = f'use straight double quotes (") instead of {found}'
+    elif not found.isascii():
+        cause = f"unexpected {unicodedata.name(found, 'character').lower()} (U+{ord(found):04X})"
+    else:
+        return str(error)
+    return f"line {error.lineno}, column {error.colno}: {cause}"
+
+
 def _listed(path: Path, place: int, row: Any) -> Listed:
     if not isinstance(row, dict) or not _FIELDS >= set(row) >= {"username", "password"}:
+        unknown = sorted(set(row) - _FIELDS) if isinstance(row, dict) else []
         raise UsersFileError(
             f'user {place} in {path} must be an object with only the fields "username", "password" and '
-            f'optionally "perms", such as {_EXAMPLE}'
+            f'optionally "perms", such as {_EXAMPLE}' + "".join([f"; it has {json.dumps(one)}" for one in unknown[:1]])
         )
     name, password, perms = row["username"], row["password"], row.get("perms", [])
     if not isinstance(name, str) or not isinstance(password, str) or not password:

@@ -45,7 +45,11 @@ def last(output: Output, argument: str, file_to_write: Callable[[str], str]) -> 
         try:
             with saved.out:
                 write_rows(
-                    form, *columns_of(recent.names, _rows(recent, output), form), saved.out, saved.style, recent.foot
+                    form,
+                    *columns_of(recent.names, _rows(recent, form, output), form),
+                    saved.out,
+                    saved.style,
+                    recent.foot,
                 )
         except OSError as e:
             raise Misuse(f"{path}: {e.strerror}") from None
@@ -54,8 +58,8 @@ def last(output: Output, argument: str, file_to_write: Callable[[str], str]) -> 
             output.notice(formulas.notice())
 
 
-def _rows(recent: Recent, output: Output) -> list[Row]:
-    return list(output.shown(recent.declared, recent.kept))
+def _rows(recent: Recent, form: Format, output: Output) -> list[Row]:
+    return list(output.shown(recent.declared, recent.kept, form))
 
 
 def _show(recent: Recent, form: Format, output: Output) -> None:
@@ -64,11 +68,11 @@ def _show(recent: Recent, form: Format, output: Output) -> None:
     try:
         with Pager(output.out, command) as pager:
             if columns and form in PEOPLE:
-                write_whole(form, *recent.on_screen(_rows(recent, output)), pager.write, output.style, columns)
+                write_whole(form, *recent.on_screen(_rows(recent, form, output)), pager.write, output.style, columns)
                 pager.write(footer(recent, Excerpt("", len(recent.kept)), columns, hints=False))
             else:
                 out = cast(TextIO, Escaped(cast(TextIO, pager)) if columns else pager)
-                names, rows = columns_of(recent.names, _rows(recent, output), form)
+                names, rows = columns_of(recent.names, _rows(recent, form, output), form)
                 write_rows(form, names, rows, out, output.style, recent.foot)
     except KeyboardInterrupt:  # there is no pager, and the user has seen enough
         output.out.write("\n")

@@ -43,7 +43,7 @@ def opened(path: str, output: Output, *, stays_open: bool = False) -> Output:
     except OSError as e:
         raise Misuse(f"{path}: {e.strerror}") from None
     out = io.TextIOWrapper(file, encoding="utf-8", errors="backslashreplace", newline="")
-    form, style = format_of(path) or output.form, Style(header=output.style.header, formulas=Formulas(escapes=True))
+    form, style = format_of(path) or output.form, Style(header=output.style.header, formulas=Formulas(), is_file=True)
     return replace(
         output,
         out=out,

@@ -16,6 +16,8 @@ class FileNotices:
         self._shown: set[Hashable] = set()
         self.of_target: Callable[[ast.Statement], list[Notice]] | None = None
         """If the shell's target is a file: returns the new notices about the columns that a statement uses."""
+        self.prepare: Callable[[ast.Statement], ast.Statement] | None = None
+        """If the shell's target is a file: returns the statement to run, or raises an error if a column is unclear."""
 
     def is_due(self, key: Hashable, notice: Notice) -> bool:
         """Return whether to print a notice at the prompt. Only missing rows and untyped tables are reported again."""

@@ -13,12 +13,11 @@ from typing import TYPE_CHECKING, Any, Final, TextIO, cast
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files.writers.delimited import Documents, Formulas
-from kvql.language.names import counted
+from kvql.language.names import KEY, VALUE, counted
 from kvql.result import Notice, Result
 from kvql.span import Position
 from kvql.support.visible import safe_data
 from kvql.values import Json
-from kvql.values.texts import shorten
 from kvql_shell.display.file_notices import FileNotices
 from kvql_shell.render import PEOPLE, Format, Row, Style, terminal_text, write_rows
 from kvql_shell.render.messages import changes, footer, message
@@ -80,12 +79,10 @@ class Output:
     file_notices: FileNotices = field(default_factory=FileNotices)
 
     @classmethod
-    def standard(
-        cls, form: Format | None, *, header: bool = True, pager: str | None = None, escapes: bool = False
-    ) -> Output:
+    def standard(cls, form: Format | None, *, header: bool = True, pager: str | None = None) -> Output:
         """Create an ``Output`` that writes to standard output and standard error.
 
-        The default format is a table on a terminal, and TSV otherwise. ``escapes`` is ``--escape-formulas``.
+        The default format is a table on a terminal, and TSV otherwise.
         """
         _use_utf8(sys.stdout)
         _use_utf8(sys.stderr)
@@ -93,7 +90,7 @@ class Output:
             sys.stdout,
             sys.stderr,
             form or (Format.TABLE if sys.stdout.isatty() else Format.TSV),
-            Style(color=colored(sys.stdout), header=header, formulas=Formulas(escapes)),
+            Style(color=colored(sys.stdout), header=header, formulas=Formulas()),
             color_errors=colored(sys.stderr),
             pager=pager if sys.stdout.isatty() else None,
         )
@@ -106,12 +103,16 @@ class Output:
         out = out or self.out
         return cast(TextIO, Escaped(out) if self.form not in PEOPLE and self.out.isatty() else out)
 
-    def shown(self, declared: Sequence[str], rows: Iterable[Row]) -> Iterable[Row]:
-        """Return rows with their dates as text. ``declared`` has the declared type of each column."""
+    def shown(self, declared: Sequence[str], rows: Iterable[Row], form: Format) -> Iterable[Row]:
+        """Return rows as a format shows them. ``declared`` has the declared type of each column."""
         if not any(declared):
             return rows
         from kvql.values.dates import as_texts
 
+        if form is Format.CSV:
+            from kvql.files.json_columns import as_cells
+
+            rows = as_cells(declared, rows)
         return as_texts(declared, rows)
 
     def refusal(self, statement: ast.Statement) -> Error | None:
@@ -157,6 +158,12 @@ class Output:
             if self.form is Format.KVQL:
                 from kvql_shell.display.collection_export_guard import until_summary
 
+                if (
+                    isinstance(statement, ast.Select)
+                    and statement.source
+                    and not {KEY, VALUE} <= {*map(str.lower, names)}
+                ):
+                    raise _no_pairs()
                 rows = until_summary(rows, result)
             if self.kept_by is not None:
                 rows = self.kept_by.keep(names, rows, foot, declared, naming)
@@ -176,10 +183,10 @@ class Output:
                 from kvql_shell.display.pager import Pager
 
                 with Pager(self.out, self.pager) as pager:
-                    rows = self.shown(declared, rows)
+                    rows = self.shown(declared, rows, self.form)
                     write_rows(self.form, names, rows, self.stream(pager), self.style, foot)
             else:
-                rows = self.shown(declared, rows)
+                rows = self.shown(declared, rows, self.form)
                 if self.form is Format.CSV and isinstance(statement, _QUERIES):
                     rows = documents.watch(names, rows)
                 form = self.form
@@ -204,16 +211,12 @@ class Output:
         self.tell_formulas()
 
     def tell_formulas(self) -> None:
-        """Report the texts that a spreadsheet would run as formulas. Do this once for each output."""
+        """Report the strings that were escaped, because a spreadsheet would run them. Do this once for each output."""
         formulas = self.style.formulas
         if formulas is None or not formulas.count or self.has_told_formulas:
             return
         self.has_told_formulas = True
-        if formulas.escapes:
-            self.notice(formulas.notice())
-        else:
-            hint = "HINT: if the output is for a spreadsheet, add --escape-formulas"
-            self.warning(f"a spreadsheet would run the cell {shorten(formulas.first)} as a formula\n{hint}")
+        self.notice(formulas.notice())
 
     def events(self, result: Result, interrupted: Callable[[], object], naming: Naming | None = None) -> None:
         """Write the events of a WATCH as they arrive.
@@ -339,6 +342,13 @@ def _returns_members(statement: ast.Statement) -> bool:
     if isinstance(statement, ast.Update | ast.Delete):
         return statement.members and bool(statement.returning)
     return isinstance(statement, ast.Watch) and statement.members
+
+
+def _no_pairs() -> Error:
+    message = "the kvql output format can only write pairs, but the result has no key and value columns"
+    return errors.error(
+        errors.NOT_SUPPORTED, message, hint="select key and value, use EXPORT, or choose another format"
+    )
 
 
 def _no_script() -> Error:

@@ -128,7 +128,7 @@ class Results:
         from kvql_shell.render.screen_excerpt import ROWS_MAX, Excerpt, excerpt, write_whole
 
         recent = self.keep(names, rows, foot, declared, naming)
-        rows = output.shown(declared, recent)
+        rows = output.shown(declared, recent, output.form)
         columns = screen_columns(output.out)
         if columns is None or output.form not in PEOPLE:
             with Pager(output.out, output.pager) as pager:

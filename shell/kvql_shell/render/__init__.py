@@ -45,19 +45,20 @@ PEOPLE: frozenset[Format] = frozenset({Format.TABLE, Format.VERTICAL})
 class Style:
     """Options for the output of rows. ``color`` allows colours.
 
-    With ``header``, the names of the columns come first, if the format has them. ``formulas`` counts or escapes the
-    texts of CSV and TSV that a spreadsheet would run.
+    With ``header``, the names of the columns come first, if the format has them. ``formulas`` escapes the strings in
+    CSV that a spreadsheet would run. With ``is_file``, it does so in TSV too.
     """
 
     color: bool = False
     header: bool = True
     formulas: Formulas | None = None
+    is_file: bool = False
 
 
 def begin_delimited(form: Format, columns: Sequence[str], out: Write, style: Style) -> Writer:
     """Write the header of CSV or TSV, and return the writer for the rows."""
     formulas = style.formulas
-    if form is Format.TSV and formulas is not None and not formulas.escapes:
+    if form is Format.TSV and not style.is_file:
         formulas = None  # TSV is the default for pipes, whose readers are not spreadsheets
     writer = Writer(TSV if form is Format.TSV else CSV, formulas)
     if style.header:

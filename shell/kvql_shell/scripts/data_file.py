@@ -6,16 +6,20 @@ import os
 import re
 import unicodedata
 from contextlib import ExitStack
+from copy import copy
 from functools import cache, partial
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Final, cast
 
 from kvql import ast, errors
-from kvql.errors import Error, Reason
+from kvql.errors import Error
 from kvql.files import formats
+from kvql.files.column_checks import ColumnChecks, relation_of
+from kvql.files.column_flow import ColumnFlow, Relation
 from kvql.files.column_notices import ColumnNotice, summarised
 from kvql.files.column_types import declare_numbers
 from kvql.files.habits import habit_notices
+from kvql.files.hints import clauses_in
 from kvql.files.host import Host
 from kvql.files.reading import DataFile
 from kvql.files.source import PACKED_ENDINGS, Source
@@ -70,9 +74,7 @@ def _number_columns(file: DataFile, namespace: str) -> pb.Input:
 class Opened:
     """A file whose rows are the pairs of a namespace, in the store in memory of ``client``."""
 
-    def __init__(
-        self, path: str, client: Client, output: Output, *, is_script: bool = False, is_strict: bool = False
-    ) -> None:
+    def __init__(self, path: str, client: Client, output: Output, *, is_strict: bool = False) -> None:
         """Read the file, and print the notices about it. Raise ``Misuse`` if it is not a data file."""
         self.path = path
         self._client = client
@@ -86,6 +88,7 @@ class Opened:
         self._closing = ExitStack()
         self._stamp = self._stamp_now()
         name = ast.Name(namespace_of(path))
+        self._namespace = name.text
         statement = as_given = ast.Import(path=ast.Literal(path))
         with Interrupt(client.cancel) as interrupt, transfer.watched(client, output, interrupt) as host:
             source = self._closing.enter_context(Source(host, statement.path))
@@ -102,7 +105,7 @@ class Opened:
                     raise KeyboardInterrupt from None
                 e.message = e.message.replace(place, path)
                 e.message = phrases.with_path(e.message, path)
-                e.hint = self._with_source(e.hint)
+                e.hint = self._as_query_hint(e.hint)
                 raise
             host.detach()
         self.store = cast("LocalTransport", client._transport).interpose(
@@ -112,11 +115,10 @@ class Opened:
         if source.is_pipe:  # its copy was read with FORMAT, so the reader did not know of the guess
             notices += formats.doubts(source, as_given, form, False, lambda: self._columns)
         notices = [notice._replace(hint=self._with_source(notice.hint)) for notice in notices]
-        self.store.rejections = [notice for notice in notices if notice.reason == Reason.ROWS_REJECTED]
-        self.store.has_just_told = is_script
         for notice in notices:
             output.notice(notice)
         output.file_notices.of_target = self._statement_notices
+        output.file_notices.prepare = self.prepared
         self.banner = (
             f"{counted(result.row_count, 'row')} from {safe(path)} loaded into in-memory namespace {_typed(name.text)}"
         )
@@ -125,6 +127,7 @@ class Opened:
     def _read(self, host: Host, statement: ast.Import) -> tuple[Input | None, Result]:
         """Return the rows for queries to read. Import them instead if they have keys, which decide their order."""
         file = DataFile(host, statement.path, statement.format, as_pairs=True)
+        self._surveyed = file
         self._times = file.times
         self._columns = file.names
         self._unreported = file.column_notices
@@ -132,8 +135,8 @@ class Opened:
         if file.key is not None or not file.count:
             from kvql.files.importing import import_file
 
-            self._numbers()  # this needs the open file
-            file.close()
+            self._numbers()  # the file may change later
+            self._closing.callback(file.close)
             result = import_file(host, statement, is_opening=True).result
             later = summarised(self._unreported)
             result.notices = [notice for notice in result.notices if notice not in later]
@@ -160,6 +163,27 @@ class Opened:
         if form == formats.KVQL:
             raise Misuse(f"{self.path} is a file; to run its statements: kvql run {self.path} TARGET")
         return form
+
+    def prepared(self, statement: ast.Statement) -> ast.Statement:
+        """Refuse a statement that depends on an undecided column, and let it use Yes and No as booleans."""
+        file = self._surveyed
+        relation = relation_of(self.path, self._namespace.lower(), file.names, has_pairs=True)
+
+        def resolve(source: ast.File | ast.Name | None) -> Relation | None:
+            name = self._client.namespace if source is None else getattr(source, "text", None)
+            return relation if name == self._namespace else None
+
+        def located(_: object, error: Error) -> Error:
+            error.hint = self._with_source(error.hint)
+            return error
+
+        if isinstance(statement, ast.Export) and file.other_sheets and not found(statement, ast.File):
+            raise located(None, copy(file.other_sheets))
+        flow = ColumnFlow(statement, resolve, lambda node: type(getattr(node, "value", None)) is bool)
+        checks = ColumnChecks(flow, {self.path: [file]}, self._client, located)
+        checks.refuse_undecided()
+        prepared: ast.Statement = checks.with_booleans(statement) if self._stamp == self._stamp_now() else statement
+        return prepared
 
     def _statement_notices(self, statement: ast.Statement) -> list[Notice]:
         return [*self.column_notices(statement), *self._habit_notices(statement)]
@@ -195,6 +219,11 @@ class Opened:
     def _with_source(self, hint: str | None) -> str | None:
         """Show where to write the options that a hint suggests, because the target itself can't have any."""
         return in_source(hint, ast.File(ast.Literal(self.path)), prefix="FROM ")
+
+    def _as_query_hint(self, hint: str | None) -> str | None:
+        """Do the same for an error that keeps the file from opening."""
+        suffix = " in a query on kvql :memory:" if clauses_in(hint) else ""
+        return hint and f"{self._with_source(hint)}{suffix}"
 
     def report_changes(self, output: Output) -> None:
         """Print a notice if statements have changed the store since the last call, because the file stays as it is."""

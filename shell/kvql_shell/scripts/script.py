@@ -25,7 +25,7 @@ from kvql_shell.display.output import Output
 from kvql_shell.display.progress import Progress
 from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
-from kvql_shell.render import plural
+from kvql_shell.render import Format, plural
 from kvql_shell.render.terminal_text import cell, is_dumb, safe
 
 if TYPE_CHECKING:
@@ -191,6 +191,15 @@ class Runner(runner.Runner):
             self.output.announced = ()
         self.output.out.flush()
 
+    def execute(self, statement: ast.Statement, start: int, source: str) -> None:
+        if (prepare := self.output.file_notices.prepare) is not None:
+            statement = prepare(statement)
+        if self.output.form is Format.KVQL:
+            from kvql_shell.display.table_export_guard import refuse_table
+
+            refuse_table(self.client, statement)
+        super().execute(statement, start, source)
+
     def carry_out(self, statement: ast.Statement, source: str) -> Result | None:
         """At the prompt, ask before a large change, and print advice after it."""
         self._fail_in_doubt("the statement was not run")  # its files are open, and their notices printed
@@ -199,7 +208,7 @@ class Runner(runner.Runner):
         if self.ask is None or self.text.name is not None:
             return super().carry_out(statement, source)
         from kvql.files.host import Host
-        from kvql_shell.render import Format, history
+        from kvql_shell.render import history
         from kvql_shell.scripts import early_notices, questions, undo
 
         with self.waiting:  # to count the pairs of a large namespace takes some time
@@ -262,7 +271,9 @@ class Runner(runner.Runner):
         # send many PUTs as one request only if no message is printed for each of them
         columnar = not (self.carry_on or self.is_strict or self.output.shows_messages)
         flight = Flight(self.text, self.interrupt, self.refusal, carry_on=self.carry_on, columnar=columnar)
-        flight.awaits_notices = self.is_strict
+        needs_checks = self.output.file_notices.prepare is not None
+        flight.awaits_notices = self.is_strict or needs_checks
+        flight.holds_queries = self.output.form is Format.KVQL
         return flight
 
     def results(self, flight: Flight) -> Iterator[tuple[int, Result | Error]]:

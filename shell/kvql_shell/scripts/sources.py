@@ -9,8 +9,7 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import Final
 
 from kvql.errors import Error
-from kvql.files.text import script
-from kvql.scripts.reading import Text, is_regular, open_file
+from kvql.scripts.reading import Text, checked_script, is_regular, open_file
 from kvql.support.patterns import lazy_pattern
 from kvql_shell.config import MEMORY
 from kvql_shell.exits import Misuse
@@ -54,7 +53,7 @@ def standard_input(*, pipelined: bool = False) -> Iterator[Text]:
     ``pipelined`` is true: the program that writes to the pipe may need the result of one statement for the next.
     """
     file = sys.stdin.buffer
-    yield Text(script(file), STANDARD_INPUT_NAME, pipelined=pipelined or is_regular(file))
+    yield Text(checked_script(file), STANDARD_INPUT_NAME, pipelined=pipelined or is_regular(file))
 
 
 def size(name: str) -> int | None:

@@ -50,7 +50,7 @@ def run(serve: Callable[..., None], session: Session, file: str | None, output: 
             threading.Thread(target=webbrowser.open, args=(link,), daemon=True).start()
         is_first = False
 
-    serve(session.client, name, on_link=on_link)
+    serve(session.client, name, on_link=on_link, prepare=session.file and session.file.prepared)
     return exits.FINE
 
 

@@ -91,6 +91,6 @@ def test_a_large_result_warns_about_its_file_at_once(folder: Path) -> None:
     Path("large.csv").write_text(BAD + "5,50\n" * 5000)
     with kvql.connect(":memory:", files=folder) as con:
         with pytest.warns(kvql.ResultWarning, match="rejected"):
-            cursor = con.execute("SELECT * FROM 'large.csv'")
+            cursor = con.execute("SELECT * FROM 'large.csv' WITH (ignore_errors = true)")
         with warnings.catch_warnings(action="error"):
             assert len(cursor.fetchall()) == 5003

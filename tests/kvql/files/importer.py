@@ -34,6 +34,9 @@ def _values(column: Column) -> list[Any]:
     return [None if column.empty is not None and column.empty[at] else one for at, one in enumerate(numbers)]
 
 
+SKIP = "WITH (ignore_errors = true)"
+
+
 class Outcome(NamedTuple):
     pairs: dict[str, Any]
     notices: str

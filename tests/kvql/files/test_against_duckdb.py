@@ -50,7 +50,7 @@ def write_files(rng, folder):
     orders = ["id,city,zip,price,qty,stock"]
     for n in range(rng.randint(60, 120)):
         price = rng.choice([rng.randint(1, 20), rng.randint(1, 20), f"{rng.uniform(1, 20):.2f}", ""])
-        stock = "Closed" if n == 30 or rng.random() < 0.02 else rng.randint(1, 9)
+        stock = "-" if n == 30 or rng.random() < 0.02 else rng.randint(1, 9)
         orders.append(f"{n},{rng.choice(['Ulm', 'Bonn', 'Kiel'])},{codes[n % 15]},{price},{rng.randint(1, 9)},{stock}")
     customers = [f"{'X9' if n == 9 else n},name{n},{code:05},{rng.randint(1, 7)}" for n, code in enumerate(codes)]
     (folder / "o.csv").write_text("\n".join(orders))
@@ -94,7 +94,7 @@ def test_a_result_matches_or_has_a_notice(seed, tmp_path, monkeypatch):
                     cursor = con.execute(text)
                     rows = normal(cursor.fetchall())
                 except kvql.ProgrammingError as error:
-                    assert (error.sqlstate, template in COMPARISONS) == ("42883", True), text
+                    assert error.sqlstate in ("42883", "42804") and template in COMPARISONS, text
                     continue
                 if template not in COMPARISONS:
                     assert (rows, cursor.notices) == (expected, []), text

@@ -64,10 +64,8 @@ def test_a_table_in_a_text_format(con: Any, form: str) -> None:
 
 
 @pytest.mark.parametrize("form", ["csv", "jsonl", "xlsx"])
-def test_a_query_result_says_how_to_keep_the_bytes(con: Any, form: str) -> None:
-    [notice] = con.execute(f"EXPORT (SELECT id, b FROM source) TO 'a.{form}'").notices
-    expression = notice.hint.partition("or select ")[2]
-    assert not con.execute(f"EXPORT (SELECT id, {expression} AS b FROM source) TO 'a.{form}'").notices
+def test_a_query_result_keeps_its_bytes(con: Any, form: str) -> None:
+    assert not con.execute(f"EXPORT (SELECT id, b FROM source) TO 'a.{form}'").notices
     con.execute(f"IMPORT FROM 'a.{form}' INTO copy")
     assert _copied(con) == VALUES
 

@@ -46,21 +46,22 @@ def test_a_typed_table_loses_no_odd_value(con, tmp_path):
     assert con.execute("SELECT n, day FROM t").fetchall() == con.execute("FROM 'a.jsonl'").fetchall()
 
 
-def test_a_notice_explains_why_dates_remain_text(con, tmp_path):
+def test_words_among_dates_keep_a_column_from_being_declared(con, tmp_path):
     dates = '"Dec 18, 2009",1\n"May 20, 2001",2\n' * 3
     (tmp_path / "a.csv").write_text(f"day,n\n{dates}Unknown,3\nTBD,4\n?,5\n")
     source = """'a.csv' WITH (typed = true, null = {"day": "?"})"""
     assert not con.execute(f"SELECT n FROM {source}").notices
-    [notice] = con.execute(f"CREATE TABLE t AS FROM {source}").notices
-    assert "column day has type text" in notice.message and "'TBD' is not a date" in notice.message
-    assert not con.execute(f"CREATE TABLE u AS FROM {notice.hint.partition('write ')[2]}").notices
+    with pytest.raises(kvql.DataError, match="'Unknown' on line 8 is not a date") as refused:
+        con.execute(f"CREATE TABLE t AS FROM {source}")
+    corrected = refused.value.hint.partition("write ")[2].partition("; ")[0]
+    assert not con.execute(f"CREATE TABLE u AS FROM {corrected}").notices
     assert con.execute("SELECT count(day), year(max(day)) FROM u").fetchall() == [(6, 2009)]
 
 
-def test_a_date_with_an_invisible_character_is_not_offered_as_null(con, tmp_path):
+def test_an_invisible_character_in_a_date_is_named(con, tmp_path):
     (tmp_path / "a.csv").write_text("day,n\n15 May 2001,1\n16 May 2001,2\n17\xa0May 2001,3\n", encoding="utf-8")
-    [notice] = con.execute("CREATE TABLE t AS FROM 'a.csv' WITH (typed = true)").notices
-    assert "U+00A0" in notice.hint
+    with pytest.raises(kvql.DataError, match=r"U\+00A0"):
+        con.execute("CREATE TABLE t AS FROM 'a.csv' WITH (typed = true)")
 
 
 def test_the_hint_for_loading_a_file_again_replaces_the_old_rows(con, tmp_path):

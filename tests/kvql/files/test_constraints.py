@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import kvql
-from tests.kvql.files.importer import Importer
+from tests.kvql.files.importer import SKIP, Importer
 
 SHOP = """
 CREATE SEQUENCE tickets INCREMENT BY 5;
@@ -73,7 +73,7 @@ def test_a_missing_parent_is_reported(shop: Any, load: Importer) -> None:
 
 def test_rows_are_numbered_and_rejected_singly(shop: Any, load: Importer) -> None:
     (load.folder / "a.csv").write_text("order,team\nc,7\na,7\nx,7\n,8\n,7\n")
-    assert shop.execute("IMPORT FROM 'a.csv' INTO players").rowcount == 2
+    assert shop.execute(f"IMPORT FROM 'a.csv' INTO players {SKIP}").rowcount == 2
     assert [row["line"] for row in load.rejected()] == [3, 4, 5]
     assert shop.execute("SELECT key, twice FROM players WHERE id > 2").fetchall() == [
         ("000000000004", 8),
@@ -98,7 +98,7 @@ def test_rows_come_back_from_other_formats(shop: Any, name: str) -> None:
 def test_statements_are_rejected_singly(load: Importer) -> None:
     load.con.execute("CREATE TABLE main (id int PRIMARY KEY, n int CHECK (n % 20 > 0))")
     script = "".join([f'UPSERT {n // 2} {{"id": {n // 2}, "n": {n}}};\n' for n in [*range(2, 60, 2), 59]])
-    assert load(script, name="a.kvql").column("n") == [n for n in [*range(2, 58, 2), 59] if n % 20]
+    assert load(script, SKIP, "a.kvql").column("n") == [n for n in [*range(2, 58, 2), 59] if n % 20]
     assert [row["line"] for row in load.rejected("a.kvql")] == [10, 20]
 
 

@@ -177,7 +177,7 @@ def test_eight_imports_at_once_create_one_table(load, tmp_path):
 def test_a_row_in_a_file_cannot_set_a_sequence(load):
     load.con.executescript(OTHERS)
     script = "INSERT (key, value) VALUES ('a', SETVAL('lone', 60));\nINSERT (key, value) VALUES ('b', 'setval');"
-    assert load(script, name="a.kvql").pairs == {"b": "setval"}
+    assert load(script, "WITH (ignore_errors = true)", "a.kvql").pairs == {"b": "setval"}
     assert load.con.execute("SELECT nextval('lone')").fetchall() == [(1,)]
 
 

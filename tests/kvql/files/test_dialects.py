@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from tests.kvql.files.importer import Importer
+from tests.kvql.files.importer import SKIP, Importer
 from tests.repetitions import enough
 
 PIECES = ["a", "Köln", "😀", " ", ",", ";", "|", "\t", '"', '""', "\n", "\r\n", "\r", "\\", "%s", "{", "7", "\u2028"]
@@ -80,8 +80,8 @@ def test_tables(load: Importer, monkeypatch: pytest.MonkeyPatch, seed: int) -> N
         monkeypatch.setattr("kvql.files.readers.delimited._LARGE", rng.choice([0, 0, 1 << 20]))
         monkeypatch.setattr("kvql.files.types.tables.PIECE_LENGTH", rng.choice([1, 200, 1 << 20]))
         monkeypatch.setattr("kvql.files.reread_cache._IN_MEMORY_MAX", 0)
-        assert load(saved(rng, content, monkeypatch)).pairs == pairs, content
-        assert load.asked() == [{"key": key, **row} for key, row in pairs.items()], content
+        assert load(saved(rng, content, monkeypatch), SKIP).pairs == pairs, content
+        assert load.asked("a.csv", SKIP) == [{"key": key, **row} for key, row in pairs.items()], content
         assert [(row["line"], row["text"]) for row in load.rejected()] == [(line_of(content, wrong), wrong)]
         load.con.execute("DELETE FROM main WHERE true")
 
@@ -108,7 +108,7 @@ def test_json(load: Importer, monkeypatch: pytest.MonkeyPatch, seed: int) -> Non
         indent, is_ascii = rng.choice([None, 0, 2]), rng.random() < 0.5
         content = "\n".join(json.dumps(top, indent=indent, ensure_ascii=is_ascii) for top in tops)
         content = content.replace("\n", rng.choice(ENDS))
-        assert load(saved(rng, content, monkeypatch), name=name).pairs == pairs, content
+        assert load(saved(rng, content, monkeypatch), SKIP, name).pairs == pairs, content
         if shape != "members":
             monkeypatch.setattr("kvql.files.readers.json_rows.PIECE_LENGTH", rng.choice([1, 200, 1 << 20]))
             assert load.asked(name) == rows, content

@@ -85,13 +85,27 @@ def test_each_door_gives_the_right_rows_or_is_loud(load, spelling, vector_rows):
         assert [run(one.format("FROM typed")).fetchall() for one in questions] == expected[:-1], statement
     with columns.forced({batches: {"VECTOR_ROWS": vector_rows}}):
         for table, statements in STORING.items():
-            notices = [notice for statement in statements for notice in run(statement).notices]
-            assert any("date_format" in (one.hint or "") for one in notices) == (spelling != SPELLINGS[0])
+            for statement in statements:
+                run(statement)
+            in_order = run(f'SELECT "ID" FROM {table} ORDER BY day, 1').fetchall()
+            by_day = [(id,) for _, id in sorted(zip(days, range(len(days)), strict=True))]
+            assert in_order == by_day or table == "texts"  # a declared text column keeps the strings
+        for table, statements in STORING.items():
+            run(f"DROP TABLE {table} PURGE")
+            for statement in statements:
+                run(as_written(statement))
             assert run(f'SELECT "ID", "City", day FROM {table} ORDER BY 1').fetchall() == cells
             for where, right in rights.items():
                 check_stored(run, table, where, right)
             earlier = [(id,) for id, day in enumerate(days) if day < days[0]]
             check_stored(run, table, f"day < '{days[0].strftime(spelling)}'", earlier)
+
+
+def as_written(statement):
+    """Return a statement that stores the dates in their original format."""
+    if statement.startswith("IMPORT"):
+        return f"{statement} WITH (date_format = '')"
+    return statement.replace("'a.csv'", "'a.csv' WITH (date_format = '')")
 
 
 def check_stored(run, table, where, right):

@@ -108,12 +108,10 @@ def test_other_spellings_of_columns_get_a_hint(con):
 
 
 @pytest.mark.parametrize("condition", ["{} = true", "false <> {}", "{} IS TRUE", "{} IN (true)"])
-def test_yes_and_no_are_not_compared_with_booleans_silently(con, tmp_path, condition):
+def test_yes_and_no_are_compared_with_booleans(con, tmp_path, condition):
     (tmp_path / "f.csv").write_text("n,paid\n1,Yes\n2,No\n3,Yes\n")
-    template = f"count(*) FILTER ({condition})"
-    written = template.format("f.paid")
-    _, [hint] = run(con, written)
-    assert run(con, template.format(hint.partition("write ")[2])) == (in_duckdb(written), [])
+    written = f"count(*) FILTER ({condition})".format("f.paid")
+    assert run(con, written) == (in_duckdb(written), [])
 
 
 def test_real_booleans_get_no_notice(con, tmp_path):

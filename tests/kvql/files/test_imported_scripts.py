@@ -16,5 +16,5 @@ def test_a_subquery_in_an_imported_script_is_rejected(tmp_path: Path) -> None:
     )
     with kvql.connect(":memory:", autocommit=True, files=tmp_path) as connection:
         connection.execute("INSERT INTO secrets VALUES ('k', 'hidden')")
-        connection.execute("IMPORT FROM 'pairs.kvql' INTO copy")
+        connection.execute("IMPORT FROM 'pairs.kvql' INTO copy WITH (ignore_errors = true)")
         assert connection.execute("SELECT key FROM copy").fetchall() == [("a",)]

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.kvql.files.importer import Importer
+from tests.kvql.files.importer import SKIP, Importer
 
 A, B = '{"id": "a", "n": 1}', '{"id": "b", "n": 2}'
 SHAPES = {
@@ -89,7 +89,7 @@ def test_rejected_rows_have_their_text_and_line(load: Importer, end: str) -> Non
         '{"id": "e", "n": ' + "[" * 101 + "]" * 101 + "}": "54001",
         '{"id": "f", "n": ' + "[" * 100_000 + "]" * 100_000 + "}": "54001",
     }
-    assert list(load(end.join([A, "", *wrong, B]), "KEY id", "a.jsonl").pairs) == ["a", "b"]
+    assert list(load(end.join([A, "", *wrong, B]), f"KEY id {SKIP}", "a.jsonl").pairs) == ["a", "b"]
     entries = load.rejected("a.jsonl")
     assert [(entry["line"], entry["text"]) for entry in entries] == list(enumerate(wrong, 3))
     assert all(entry["reason"].startswith(wrong[entry["text"]]) for entry in entries)
@@ -99,11 +99,12 @@ def test_rejected_rows_have_their_text_and_line(load: Importer, end: str) -> Non
     ("content", "clauses", "message"),
     [
         (f"[{A}]\n[{B}]\n", "", "line 2: unexpected text after the end of the JSON value"),
-        (f'[{A}, {{"i', "KEY id", "1 pair written, up to line 1"),
+        (f'[{A}, {{"i', "KEY id", "nothing was written"),
+        (f'[{A}, {{"i', "KEY id WITH (ignore_errors)", "1 pair written, up to line 1"),
         (f"[{A}\n{B}]", "", "line 2: expected ','"),
         ("\x01\x02", "", "expected a JSON object or an array of objects"),
         ("", "", "the file is empty"),
-        ("[1, 2]", "", "all 2 rows were rejected"),
+        ("[1, 2]", "WITH (ignore_errors)", "all 2 rows were rejected"),
         (f'{{"a": [{A}], "b": [{B}]}}', "", "choose one: IMPORT FROM 'a.json' WITH (path = 'a')"),
         (f'{{"data": [{A}]}}', "WITH (path = 'date')", "did you mean data?"),
     ],

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import kvql
-from tests.kvql.files.importer import Importer
+from tests.kvql.files.importer import SKIP, Importer
 
 PEOPLE = "id,First Name,timestamp\n1,Ann,7\n2,Bob,7\n"
 
@@ -26,7 +26,7 @@ def test_keys_are_generated_in_the_order_of_the_file(load: Importer) -> None:
 def test_generated_keys_after_rows_that_the_store_refuses(load: Importer) -> None:
     load.con.execute("CREATE NAMESPACE main (n INTEGER NOT NULL)")
     wrong = (3, 4100)
-    done = load("".join(json.dumps({"n": None if n in wrong else n}) + "\n" for n in range(6100)), name="a.jsonl")
+    done = load("".join(json.dumps({"n": None if n in wrong else n}) + "\n" for n in range(6100)), SKIP, "a.jsonl")
     assert done.column("n") == [n for n in range(6100) if n not in wrong]
     assert [row["line"] - 1 for row in load.rejected("a.jsonl")] == list(wrong)
 
@@ -51,7 +51,7 @@ def test_the_clause_key(load: Importer, key: str, keys: list[str]) -> None:
 def test_a_key_that_cannot_be_computed(load: Importer) -> None:
     assert "did you mean id?" in load.fails(PEOPLE, "KEY idd")
     assert "42883" in load.fails(PEOPLE, "KEY (id || id)")
-    assert "line 3: 22023 a key cannot be NULL" in load("id,name\n1,Ann\n2,\n", "KEY (id || ':' || name)").notices
+    assert "22023 line 3: a key cannot be NULL" in load.fails("id,name\n1,Ann\n2,\n", "KEY (id || ':' || name)")
 
 
 def test_a_key_stays_as_it_is_written(load: Importer) -> None:
@@ -72,7 +72,7 @@ def test_only_the_computed_keys_count_for_the_rule(load: Importer) -> None:
 
 def test_an_existing_namespace_keeps_its_rule(load: Importer) -> None:
     load.con.execute("PUT a 1")
-    done = load("key,value\nb,2\nann@example.com,3\n")
+    done = load("key,value\nb,2\nann@example.com,3\n", SKIP)
     assert done.pairs == {"a": 1, "b": 2}
     assert "1 row was rejected: line 3: 22023 invalid key" in done.notices and "keys = 'text'" in done.notices
 
@@ -84,11 +84,11 @@ def test_an_invalid_namespace(load: Importer) -> None:
 
 def test_rows_that_cannot_be_written(load: Importer) -> None:
     text = "key,value\na,1\nb,2\na,3\n"
-    done = load(text)
+    done = load(text, SKIP)
     assert done.pairs == {"a": 1, "b": 2} and "all rejected rows are in " in done.notices
     row = {"key": "a", "value": "3"}
     assert load.rejected() == [{"line": 4, "reason": "23505 key already exists: a", "text": "a,3", "row": row}]
-    assert "23505 all 3 rows were rejected: line 2" in load.fails(text)
+    assert "23505 all 3 rows were rejected: line 2" in load.fails(text, SKIP)
     assert load(text, "ON CONFLICT DO NOTHING") == ({"a": 1, "b": 2}, "")
     assert load(text, "ON CONFLICT DO UPDATE SET value = excluded.value").pairs == {"a": 3, "b": 2}
     load.con.execute("BEGIN")
@@ -129,7 +129,7 @@ def test_an_import_of_statements_only_writes_pairs(load: Importer) -> None:
     load.con.execute("CREATE NAMESPACE other")
     wrong = ["DROP NAMESPACE other PURGE", "SOURCE 'x.kvql'", "EXPORT TO 'x.csv'", "DELETE a"]
     wrong.append("INSERT INTO other VALUES ('b', 1)")
-    assert load(";\n".join(["PUT a 1", *wrong, "UPSERT c 3"]), name="a.kvql").pairs == {"a": 1, "c": 3}
+    assert load(";\n".join(["PUT a 1", *wrong, "UPSERT c 3"]), SKIP, "a.kvql").pairs == {"a": 1, "c": 3}
     assert len(load.rejected("a.kvql")) == len(wrong)
     assert load.con.execute("SELECT * FROM other").fetchall() == []
 

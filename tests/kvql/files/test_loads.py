@@ -29,6 +29,7 @@ import kvql
 from kvql.files import loading, writes
 from kvql.protocol import object_columns
 from kvql.transport.login import Login
+from tests.kvql.files.importer import SKIP
 from tests.server.here import serving
 from tests.servers import ADMIN, PASSWORD
 
@@ -120,7 +121,7 @@ def test_loads_store_what_small_batches_do(tmp_path, monkeypatch, commits, file,
     found = []
     for name in ("loaded", "batched"):
         with connect(tmp_path, name, schema) as con:
-            cursor = con.execute(f"IMPORT FROM '{file}' INTO t {clauses}")
+            cursor = con.execute(f"IMPORT FROM '{file}' INTO t {clauses} {SKIP}")
             found.append([cursor.rowcount, repr(cursor.notices), rejected.exists() and rejected.read_text()])
             found[-1].append(con.execute(EVERYTHING).fetchall())
             found[-1].append(con.execute("SELECT key FROM t WHERE n = 3 ORDER BY key").fetchall())
@@ -209,7 +210,7 @@ def test_a_full_disk_does_not_deny_the_rows_that_were_stored(tmp_path, monkeypat
         with pytest.raises(kvql.Error) as failure:
             con.execute("IMPORT FROM 'rows.csv' INTO t")
         [(stored,)] = con.execute("SELECT count(*) FROM t")
-    assert failure.value.hint.startswith(f"{stored} rows written")
+    assert f"{stored} rows written" in failure.value.hint and "nothing was written" not in failure.value.hint
 
 
 async def test_reaching_max_bytes_does_not_deny_the_rows_that_were_stored(tmp_path, monkeypatch):
@@ -240,7 +241,7 @@ def test_the_rows_before_a_mistake_in_the_file_are_stored(tmp_path, monkeypatch,
     for name in ("loaded", "batched"):
         with connect(tmp_path, name, schema) as con:
             with pytest.raises(kvql.Error) as failure:
-                con.execute("IMPORT FROM 'rows.json' INTO t")
+                con.execute(f"IMPORT FROM 'rows.json' INTO t {SKIP}")
             found.append((failure.value.sqlstate, failure.value.hint, con.execute(EVERYTHING).fetchall()))
         monkeypatch.setattr(loading, "FILE_BYTES_MIN", 10**9)
     assert found[0] == found[1]
@@ -345,7 +346,7 @@ def test_unreadable_rows_are_rejected_in_their_turn(tmp_path, monkeypatch, commi
     good = path.read_text(encoding="utf-8").splitlines()
     path.write_text("\n".join(['{"id": oops}', *good[:88], "{oops", *good[88:], "{oops"]), encoding="utf-8")
     with connect(tmp_path, schema=schema) as con, suppress(kvql.OperationalError):  # the quota ends the import
-        con.execute("IMPORT FROM 'rows.jsonl' INTO t")
+        con.execute(f"IMPORT FROM 'rows.jsonl' INTO t {SKIP}")
     rejected = (tmp_path / "rows.jsonl.rejected.jsonl").read_text(encoding="utf-8").splitlines()
     assert [json.loads(one)["line"] for one in rejected] == lines
 

@@ -84,8 +84,6 @@ def test_random_awkward_values(client: Client, shortcuts: list[bool], form: str)
 @pytest.mark.parametrize(
     ("first", "later"),
     [
-        ({"a": "2026/01/05"}, {"a": "2026/1/6"}),
-        ({"a": "2026/01/05 10:00"}, {"a": "2026/01/06 9:00"}),
         ({"a": "123 456 789"}, {"a": "1.5"}),
         ({"a": 1}, {"a": "x"}),
         ({"a": 1}, Json('{"a": 1%s.5}' % ("0" * 200))),

@@ -13,7 +13,7 @@ import kvql
 from kvql.files import reread_cache
 from kvql.files.readers import byte_block
 from kvql.files.readers.dialects import Dialect, rows_of
-from tests.kvql.files.importer import Importer
+from tests.kvql.files.importer import SKIP, Importer
 
 CELLS = ["", "a", "Köln", "東京😀", '""', '"a,b"', '"say ""hi"""', '"two\nlines"', '5" disk', "12", "1.50", "x" * 70]
 
@@ -48,9 +48,9 @@ def _body(rng: random.Random, end: str) -> str:
 
 def _outcome(load: Importer, content: str) -> tuple[Any, ...]:
     load.clear()
-    imported = load(content)
+    imported = load(content, SKIP)
     commits = load.con.execute("SELECT key, key.revision FROM main").fetchall()
-    return imported, commits, (load.folder / "a.csv.rejected.jsonl").read_text(), load.asked()
+    return imported, commits, (load.folder / "a.csv.rejected.jsonl").read_text(), load.asked("a.csv", SKIP)
 
 
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])

@@ -10,7 +10,7 @@ import pytest
 
 import kvql
 import kvql.aio
-from tests.kvql.files.importer import Importer
+from tests.kvql.files.importer import SKIP, Importer
 from tests.servers import Server
 
 ROWS = 20_000
@@ -47,7 +47,7 @@ def test_only_files_in_the_folder(folder: Path, name: str, monkeypatch: pytest.M
 def test_rejected_rows_are_not_written_through_a_link(load: Importer) -> None:
     (load.folder / "mine").write_text("mine")
     (load.folder / "a.csv.rejected.jsonl").symlink_to("mine")
-    load("key,n\na,1\nb\n")
+    load("key,n\na,1\nb\n", SKIP)
     assert (load.folder / "mine").read_text() == "mine" and len(load.rejected()) == 1
 
 

@@ -19,7 +19,7 @@ from kvql import ast
 from kvql.files.host import Host
 from kvql.files.pages import Numbers
 from kvql.files.reading import DataFile, header_of
-from tests.kvql.files.importer import Importer
+from tests.kvql.files.importer import SKIP, Importer
 
 HOST = Host(cast(Any, None))
 
@@ -40,27 +40,28 @@ def test_untidy_lines_do_not_make_a_large_file_slow(load: Importer, monkeypatch:
     lines[40:40] = ["", "x;1;2", "# remark", "t;n", ";"]
     (load.folder / "a.csv").write_text("\r\n".join(lines))
     monkeypatch.setattr("kvql.files.readers.delimited._with_csv", None)
-    with load.opened() as file:
+    with load.opened("a.csv", SKIP) as file:
         assert (file.count, file.rejected, file.types) == (99, 1, {"t": "text", "n": "decimal"})
         assert "1 row was rejected: line 42" in file.notices[-1].message
         assert len(file.pieces) > 5 and {type(piece.columns(["n"])[0]) for piece in file.pieces} == {Numbers}
-    assert [row["n"] for row in load.asked()] == [n + Decimal("0.5") if n % 3 else None for n in range(1, 100)]
+    rows = load.asked("a.csv", SKIP)
+    assert [row["n"] for row in rows] == [n + Decimal("0.5") if n % 3 else None for n in range(1, 100)]
 
 
 def test_rows_without_the_given_type_are_rejected(load: Importer) -> None:
     (load.folder / "a.csv").write_text("t,n\na,1\nb,x\nc,3\n")
-    assert load.asked("a.csv", "WITH (types = 'n integer')") == [{"t": "a", "n": 1}, {"t": "c", "n": 3}]
+    assert load.asked("a.csv", "WITH (types = 'n integer', ignore_errors)") == [{"t": "a", "n": 1}, {"t": "c", "n": 3}]
     with pytest.raises(kvql.Error, match="line 3: column n"):
-        load.opened("a.csv", "WITH (types = 'n integer', strict)")
+        load.opened("a.csv", "WITH (types = 'n integer')")
 
 
 @pytest.mark.usefixtures("small_pieces")
 def test_members_that_come_late(load: Importer) -> None:
     rows: list[Any] = [*[{"n": n} for n in range(60)], {"n": {"$numberInt": "5"}}, *[{"n": 1}] * 60, {'"': [1]}]
     (load.folder / "a.jsonl").write_text("\n".join([*map(json.dumps, rows), "{broken"]))
-    with load.opened("a.jsonl") as file:
+    with load.opened("a.jsonl", SKIP) as file:
         assert (file.names, file.rejected) == (["n", '"'], 1)
-    assert load.asked("a.jsonl") == [*rows[:60], {"n": 5}, *rows[61:]]
+    assert load.asked("a.jsonl", SKIP) == [*rows[:60], {"n": 5}, *rows[61:]]
 
 
 @pytest.mark.parametrize(

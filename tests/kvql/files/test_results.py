@@ -31,10 +31,10 @@ def test_a_query_comes_back_from_each_format(load: Importer, name: str, word: st
 def test_options_as_postgresql_writes_them(load: Importer) -> None:
     load.con.execute('PUT a {"n": -1, "t": "x;y"}')
     for clauses, text in {
-        "(SELECT value.*) TO 'a.tsv' (FORMAT CSV, HEADER)": "n,t\r\n-1,x;y\r\n",
-        "(SELECT value.*) TO 'a.tsv' WITH (HEADER false, DELIMITER ';')": '-1;"x;y"\r\n',
-        "main TO 'a.tsv' (delimiter = '-')": 'key-n-t\r\na-"-1"-x;y\r\n',
-        "main TO 'a.tsv' (FORMAT 'csv', HEADER true)": "key,n,t\r\na,-1,x;y\r\n",
+        "(SELECT value.*) TO 'a.tsv' (FORMAT CSV, HEADER)": "n,t\n-1,x;y\n",
+        "(SELECT value.*) TO 'a.tsv' WITH (HEADER false, DELIMITER ';')": '-1;"x;y"\n',
+        "main TO 'a.tsv' (delimiter = '-')": 'key-n-t\na-"-1"-x;y\n',
+        "main TO 'a.tsv' (FORMAT 'csv', HEADER true)": "key,n,t\na,-1,x;y\n",
     }.items():
         load.con.execute(f"COPY {clauses}")
         assert (load.folder / "a.tsv").read_bytes() == text.encode()

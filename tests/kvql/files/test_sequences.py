@@ -56,6 +56,6 @@ def test_a_file_cannot_claim_another_sequence(con, tmp_path, name):
     con.execute(f"CREATE SEQUENCE {name}")
     append_setval(tmp_path, f"'{name}'")
     with pytest.warns(kvql.ResultWarning):
-        con.execute("IMPORT FROM 'b.kvql' INTO b")
+        con.execute("IMPORT FROM 'b.kvql' INTO b WITH (ignore_errors = true)")
     assert con.execute("SELECT id FROM b").fetchall() == [(1,)]
     assert con.execute("SELECT nextval(?)", [name]).fetchall() == [(1,)]

@@ -56,7 +56,7 @@ def test_standard_input(tmp_path: Path, name: str, data: bytes) -> None:
 
 @pytest.mark.long
 def test_control_c(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Ctrl-C ends an IMPORT. The same statement with ON CONFLICT DO NOTHING writes the rest."""
+    """Ctrl-C ends an IMPORT. The statement in the hint writes the rest."""
     (tmp_path / "many.csv").write_text("key,value\n" + "".join(f"k{i},{i}\n" for i in range(30_000)))
     statement = f"IMPORT FROM '{tmp_path}/many.csv'"
 
@@ -69,10 +69,10 @@ def test_control_c(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             patched.setattr(Progress, "step", press)
             code, shown = run(client, statement)
         assert code == exits.INTERRUPTED
-        assert "ERROR 57014" in shown and "rerun the import with ON CONFLICT DO NOTHING" in shown
+        assert "ERROR 57014" in shown
         ((written,),) = client.run("COUNT").rows
         assert 0 < written < 30_000
-        _, shown = run(client, f"{statement} ON CONFLICT DO NOTHING")
+        _, shown = run(client, shown.partition("to resume, write ")[2])
         assert shown.startswith(f"{30_000 - written:,} pairs imported in ")
 
 

@@ -16,7 +16,7 @@ def con(tmp_path):
 def suggested(con, source, column):
     """Return the first source in the hint about a column."""
     [notice] = con.execute(f"SELECT {column} FROM {source}").notices
-    return notice.hint[notice.hint.index("'a.") :].split(" or 'a.")[0]
+    return notice.hint[notice.hint.index("'a.") :].split(" or 'a.")[0].split("; ")[0]
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ def suggested(con, source, column):
 )
 def test_null_markers_add_up_and_stay_in_their_column(con, tmp_path, source):
     (tmp_path / "a.csv").write_text("n,status\n1,Open\n2,Closed\n3,it's (off)\nClosed,Open\nit's (off),Open\n")
-    source = suggested(con, suggested(con, source, "n"), "n")
+    source = suggested(con, source, "n")
     cursor = con.execute(f"SELECT sum(n), count(status) FROM {source}")
     assert (cursor.fetchall(), cursor.notices) == ([(6, 5)], [])
 
@@ -33,7 +33,7 @@ def test_null_markers_add_up_and_stay_in_their_column(con, tmp_path, source):
 @pytest.mark.parametrize(
     ("name", "text", "expected"),
     [
-        ("a.csv", "a;b\n1.200;1.300\n", "(1200, Decimal('1.300'))"),
+        ("a.csv", "a;b\n1.200;1.300\n", "(1200, '1.300')"),
         ("a.csv", "a,b\n01/02/2026,03/04/2026\n", "('2026-02-01', '03/04/2026')"),
         ("a.jsonl", '{"a": "01/02/2026", "b": "03/04/2026"}\n', "('2026-02-01', '03/04/2026')"),
     ],
@@ -87,10 +87,11 @@ def test_only_used_columns_are_reported(con, tmp_path, query, is_reported):
 def test_a_hint_about_an_import_prints_the_whole_statement(con, tmp_path, statement):
     (tmp_path / "a.csv").write_text("id,n,status\na,1,Open\nb,2,Closed\nc,Closed,Open\n")
     con.execute("CREATE NAMESPACE t")
-    hint = con.execute(statement).notices[0].hint
+    with pytest.raises(kvql.DataError) as refused:
+        con.execute(statement)
+    hint = refused.value.hint
     assert type(hint) is str
-    con.execute("DELETE FROM t")
-    con.execute(hint.partition("write ")[2])
+    con.execute(hint.partition("write ")[2].partition("; ")[0])
     assert con.execute("SELECT sum(n), count(status) FROM t").fetchall() == [(3, 3)]
 
 
@@ -117,17 +118,15 @@ def test_a_name_that_looks_like_a_clause_is_left_alone(con, tmp_path):
 
 @pytest.mark.parametrize("column", ["a", "a AS renamed"])
 def test_converting_the_stored_dates_of_one_column_keeps_the_others(con, tmp_path, column):
-    (tmp_path / "a.csv").write_text("a,b\n13/02/2026,14/04/2026\n")
-    notices = con.execute(f"CREATE TABLE t AS SELECT {column} FROM 'a.csv'").notices
+    (tmp_path / "a.jsonl").write_text('{"a": "13/02/2026", "b": "14/04/2025 10:00"}')
+    notices = con.execute(f"CREATE TABLE t AS SELECT {column} FROM 'a.jsonl'").notices
     option = notices[-1].hint.partition("add ")[2].partition(" after the file name")[0]
-    assert con.execute(f"FROM 'a.csv' {option}").fetchall() == [("2026-02-13", "14/04/2026")]
+    assert con.execute(f"FROM 'a.jsonl' {option}").fetchall() == [("2026-02-13", "14/04/2025 10:00")]
 
 
 @pytest.mark.parametrize(("cells", "total"), [('"1,200"\n"13,400"\nClosed', 14600), ('1\n2\n"1,200"\nClosed', 1203)])
-def test_a_word_among_numbers_with_commas_is_reported_first(con, tmp_path, cells, total):
+def test_one_hint_settles_a_word_among_numbers_with_commas(con, tmp_path, cells, total):
     (tmp_path / "a.csv").write_text("n,b\n" + "".join(f"{cell},x\n" for cell in cells.split()))
     source = suggested(con, "'a.csv'", "n")
     assert "Closed" in source
-    [notice] = con.execute(f"SELECT n FROM {source}").notices
-    with_point = notice.hint.rpartition(" or ")[2]
-    assert con.execute(f"SELECT sum(n) FROM {with_point}").fetchall() == [(total,)]
+    assert con.execute(f"SELECT sum(n) FROM {source}").fetchall() == [(total,)]

@@ -102,10 +102,10 @@ def test_a_pattern(load: Importer) -> None:
     (load.folder / "1.csv").write_text("zip,n\n00601,1\n")
     (load.folder / "2.csv").write_text("zip\n10115\n")
     assert told(load, "FROM '*.csv'") == [
+        "column zip is read as text: '00601' on line 2 of 1.csv is not a number",
         "the files have different columns: 2.csv is missing n, so NULL is used instead",
-        "the files have different types: column zip is text in 1.csv, number in 2.csv",
     ]
-    assert rows(load, """SELECT zip FROM '*.csv' WITH (types = {"zip": "text"})""") == [("00601",), ("10115",)]
+    assert rows(load, "SELECT zip FROM '*.csv'") == [("00601",), ("10115",)]
 
 
 @pytest.mark.long
@@ -113,7 +113,7 @@ def test_the_files_of_a_pattern_are_not_open_at_once(load: Importer) -> None:
     for number in range(300):
         (load.folder / f"{number:03}.csv").write_text("n,m\n" + f"{number},1\n" * 10 + "1,2,3\n")
     before = len(os.listdir("/dev/fd"))
-    cursor = load.con.execute("SELECT n FROM '*.csv'")
+    cursor = load.con.execute("SELECT n FROM '*.csv' WITH (ignore_errors = true)")
     assert cursor.fetchone() == (0,) and len(os.listdir("/dev/fd")) < before + 5
     assert len(cursor.fetchall()) == 2999
     assert "300 rows were rejected in 000.csv, 001.csv" in cursor.notices[-1].message and len(cursor.notices) == 21
@@ -122,9 +122,10 @@ def test_the_files_of_a_pattern_are_not_open_at_once(load: Importer) -> None:
 def test_rejected_rows_are_reported(load: Importer) -> None:
     (load.folder / "a.csv").write_text("k,n\na,1\nb,2,2\nc,3\n")
     for statement in ("SELECT count(*) FROM 'a.csv'", "INSERT INTO t SELECT k, n FROM 'a.csv'", "SUMMARIZE 'a.csv'"):
-        cursor = load.con.execute(statement)
+        assert "line 3" in refusal(load.con, statement).message
+        cursor = load.con.execute(statement + " WITH (ignore_errors = true)")
         assert [notice.message[:26] for notice in cursor.notices] == ["1 row was rejected: line 3"]
-    assert "rejected" in load.con.execute("COPY (FROM 'a.csv') TO 'b.jsonl'").notices[0].message
+    assert "rejected" in load.con.execute("COPY (FROM 'a.csv' WITH (ignore_errors)) TO 'b.jsonl'").notices[0].message
     assert "line 3" in refusal(load.con, "FROM 'a.csv' WITH (strict = true)").message
 
 

@@ -139,8 +139,8 @@ def test_a_date_column_takes_markers_as_null(load: Importer, day: str) -> None:
     load.con.execute("CREATE TABLE t (id int, day date, raw text)")
     notices = load.con.execute("INSERT INTO t SELECT * FROM 'a.csv'").notices
     rows = load.con.execute("SELECT extract(day FROM day), raw FROM t ORDER BY id").fetchall()
-    assert rows == [(31, day), (None, "NA"), (None, day)]
-    assert any("'NA' on line 3" in one.message and 'null = {"day": "NA"}' in one.hint for one in notices)
+    assert rows == [(31, day), (None, None), (None, day)]
+    assert any("'NA' on line 3" in one.message and "read as NULL" in one.message for one in notices)
 
 
 def test_the_shell_reports_a_new_table_beside_its_warning() -> None:

@@ -9,7 +9,7 @@ from decimal import Decimal
 
 import pytest
 
-from tests.kvql.files.importer import Importer
+from tests.kvql.files.importer import SKIP, Importer
 
 CLEAN = "id,name,n\na,Köln,1\nb,Ulm,2\n"
 PAIRS = {"a": {"name": "Köln", "n": 1}, "b": {"name": "Ulm", "n": 2}}
@@ -124,7 +124,7 @@ def test_quotes_and_empty_cells(load: Importer) -> None:
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_rejected_rows_have_their_text_and_line(load: Importer, end: str) -> None:
     lines = ["key,value", 'a,"1', '2"', "b", "", 'c,"x"y', "d,2,3", "e,5", "a,6", ",7"]
-    done = load(end.join(lines))
+    done = load(end.join(lines), SKIP)
     assert done.pairs == {"a": f"1{end}2", "e": "5"}
     assert "5 rows were rejected, such as line 4: 22023 found 1 cell, but the header has 2" in done.notices
     assert [(row["line"], row["text"]) for row in load.rejected()] == [(n, lines[n - 1]) for n in (4, 6, 7, 9, 10)]
@@ -138,7 +138,7 @@ def test_rejected_rows_have_their_text_and_line(load: Importer, end: str) -> Non
         ("a.csv", 'k,v,w\na,"open,1\nb,2,3\nc,4,5"\nd,6,7\n', "", "unterminated quote on line 2"),
         ("a.csv", 'id,"name\n1,2\n', "", "unterminated quote on line 1"),
         ("a.csv", 'id,"na"me\n1,2\n', "", "the header on line 1 is not valid CSV"),
-        ("a.csv", '""a\n', "WITH (header = false)", "the only row was rejected"),
+        ("a.csv", '""a\n', "WITH (header = false, ignore_errors)", "the only row was rejected"),
         ("a.csv", "", "", "the file is empty"),
         ("a.csv", CLEAN, "WITH (skip = 5)", "the file ends before line 6"),
         ("a.csv", CLEAN.encode("cp1252"), "", "byte 0xf6 on line 2"),

@@ -147,11 +147,8 @@ def test_files_of_one_pattern_may_differ_in_spelling(load: Importer) -> None:
     assert column(load, "SELECT c FROM 'a*.csv' ORDER BY c") == ["12/31/2025", "2026-01-05"]
 
 
-@pytest.mark.parametrize(
-    ("name", "content"),
-    [("a.csv", "c\n2015/01/30\n2015/11/02\n"), ("a.json", '[{"c": "2015/01/30"}, {"c": "2015/11/02"}]')],
-)
-def test_import_keeps_dates_that_sort_as_they_are(load: Importer, name: str, content: str) -> None:
+def test_import_keeps_the_dates_of_json(load: Importer) -> None:
+    name, content = "a.json", '[{"c": "2015/01/30"}, {"c": "2015/11/02"}]'
     done = load(content, name=name)
     assert done.column("c") == ["2015/01/30", "2015/11/02"] and "date_format = 'auto'" in done.notices
     assert column(load, "SELECT c FROM main WHERE c >= '2015/05'") == ["2015/11/02"]
@@ -161,13 +158,14 @@ def test_import_keeps_dates_that_sort_as_they_are(load: Importer, name: str, con
 
 @pytest.mark.parametrize("name", ["a.csv", "a.jsonl"])
 @pytest.mark.parametrize(("cells", "shown", "_"), COLUMNS, ids=lambda text: text[:24])
-def test_import_keeps_the_spelling_and_warns_if_it_does_not_sort(
+def test_import_converts_the_dates_of_csv_and_warns_about_other_times(
     load: Importer, name: str, cells: str, shown: str, _: str
 ) -> None:
     write(load, name, cells.split("|"))
     notices = load.con.execute(f"IMPORT FROM '{name}' INTO kept KEY n").notices
-    assert column(load, "SELECT c FROM kept ORDER BY key") == cells.split("|")
-    assert column(load, "SELECT key FROM kept WHERE c = ?", cells.split("|")[1]) == ["1"]
+    is_converted = name == "a.csv" and shown[4:5] == "-"
+    assert column(load, "SELECT key FROM kept WHERE c = ?", shown if is_converted else cells.split("|")[1]) == ["1"]
+    assert is_converted or column(load, "SELECT c FROM kept ORDER BY key") == cells.split("|")
     warnings = [one for one in notices if isinstance(one, WarningNotice) and "date_format = 'auto'" in one.hint]
     assert warnings or column(load, "SELECT key FROM kept ORDER BY c") == ["0", "1", "2"]
     load.con.execute(f"IMPORT FROM '{name}' INTO converted KEY n WITH (date_format = 'auto')")
@@ -175,15 +173,15 @@ def test_import_keeps_the_spelling_and_warns_if_it_does_not_sort(
     assert column(load, "SELECT c FROM converted WHERE key = '1'") == [shown]
 
 
-def test_import_adds_leading_zeros_and_nothing_else(load: Importer) -> None:
+def test_import_converts_mixed_offsets_to_utc(load: Importer) -> None:
     done = load("c\n2026-1-5 9:00+05:00\n2026-01-05T08:00Z\n")
-    assert done.column("c") == ["2026-01-05 09:00+05:00", "2026-01-05T08:00Z"]
+    assert done.column("c") == ["2026-01-05T04:00:00Z", "2026-01-05T08:00:00Z"]
 
 
 @pytest.mark.parametrize("copies", [1, 6000])
 @pytest.mark.parametrize("test", [">= '2015-05-01'", "= '2015-11-02'"])
 def test_kept_dates_beside_an_iso_constant_are_refused(load: Importer, copies: int, test: str) -> None:
-    load("c\n" + "2015/01/30\n2015/11/02\n" * copies)
+    load("c\n" + "2015/01/30\n2015/11/02\n" * copies, "WITH (date_format = '')")
     with pytest.raises(kvql.ProgrammingError, match="is compared as a string") as raised:
         load.con.execute(f"SELECT count(*) FROM main WHERE c {test}").fetchall()
     assert "use c::timestamp" in raised.value.hint

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.kvql.files.importer import Importer
+from tests.kvql.files.importer import SKIP, Importer
 
 
 def table(cells: str) -> str:
@@ -25,11 +25,9 @@ def table(cells: str) -> str:
         ("1,200,300|4,500", [1200300, 4500], "commas as thousands separators"),
         ("1'200|1 300", [1200, 1300], ""),
         ("12,50|1.200,5|1.300", [D("12.50"), D("1200.5"), 1300], "is read with a decimal comma"),
-        (
-            "1.200|15",
-            [D("1.200"), 15],
-            "if the dot is a thousands separator, write IMPORT FROM 'a.csv' WITH (decimal = ',')",
-        ),
+        ("1.200|4500", [D("1.200"), 4500], ""),
+        ("1.200.300|1.200|15", [1200300, 1200, 15], "is read with a decimal comma"),
+        ("9|-|120", [9, None, 120], "read as NULL"),
         ("TRUE|false|True|NA", [True, False, True, None], "read as NULL"),
         (r"1|NA|NULL|\N|#N/A", [1, None, None, None, None], "4 cells in column c are read as NULL, such as 'NA' on"),
     ],
@@ -48,20 +46,9 @@ def test_numbers_and_booleans(load: Importer, cells: str, values: list[Any], not
         ("713752e1|220145e3", ""),
         ("DE|NA|FR", ""),
         ("1.2.10|10.0.0.1", ""),
-        (
-            "1|2|unknown",
-            "'unknown' on line 4 is not a number\n"
-            """if it means NULL, write IMPORT FROM 'a.csv' WITH (null = {"c": "unknown"})""",
-        ),
-        ("1,200|15", "the comma in '1,200' on line 2 could be a decimal or thousands separator"),
-        ("1.5|2.5|3,5", "WITH (decimal = ',') or IMPORT FROM 'a.csv' WITH (decimal = '.')"),
-        ("1|2|1e+999999999", "is read as text"),
-        ("1|2|" + "9" * 5000, "is read as text"),
+        ("1.13.2020|2.1.2020", ""),
         ("2024-01-31|2024-02-01", ""),
-        (
-            "01/02/2024|03/04/2024",
-            "WITH (date_format = 'DD/MM/YYYY') or IMPORT FROM 'a.csv' WITH (date_format = 'MM/DD/YYYY')",
-        ),
+        ("113803|PC 17599|373450", "'PC 17599' on line 3 is not a number"),
     ],
     ids=lambda text: text[:20],
 )
@@ -71,14 +58,42 @@ def test_texts_stay_as_they_are(load: Importer, cells: str, notice: str) -> None
     assert notice in done.notices and bool(notice) == bool(done.notices)
 
 
+@pytest.mark.parametrize(
+    ("cells", "cause"),
+    [
+        ("1.200|15", "the dot in '1.200' on line 2 could be a decimal or thousands separator"),
+        ("$1|2 €", "have different units"),
+        ("?|?|?|5", "3 cells such as '?' on line 2 are not a number"),
+        ("2024-01-31|2024-02-01|soon", "'soon' on line 4 is not a date"),
+        (
+            "1|2|unknown",
+            "'unknown' on line 4 is not a number\n"
+            """if it means NULL, write IMPORT FROM 'a.csv' WITH (null = {"c": "unknown"})""",
+        ),
+        ("1,200|15", "the comma in '1,200' on line 2 could be a decimal or thousands separator"),
+        ("1.5|2.5|3,5", "WITH (decimal = ',') or IMPORT FROM 'a.csv' WITH (decimal = '.')"),
+        ("1|2|1e+999999999", "is not a number"),
+        ("1|2|" + "9" * 5000, "is not a number"),
+        (
+            "01/02/2024|03/04/2024",
+            "WITH (date_format = 'DD/MM/YYYY') or IMPORT FROM 'a.csv' WITH (date_format = 'MM/DD/YYYY')",
+        ),
+    ],
+    ids=lambda text: text[:20],
+)
+def test_an_undecided_column_can_be_printed_but_not_stored(load: Importer, cells: str, cause: str) -> None:
+    assert cause in load.fails(table(cells))
+    assert [row["c"] for row in load.asked()] == cells.split("|")
+    assert load(table(cells), "WITH (types = 'text')").column("c") == cells.split("|")
+
+
 def test_the_decimal_comma_of_one_column_holds_for_the_file(load: Importer) -> None:
     assert load("a;b;c\n1.200;3,5;2,100\n").values == [{"a": 1200, "b": D("3.5"), "c": D("2.1")}]
 
 
 def test_one_quoted_column_does_not_set_the_decimal_mark_among_commas(load: Importer) -> None:
-    done = load('sizes,weight\n"3,4",1.250\n')
-    assert done.values == [{"sizes": "3,4", "weight": D("1.250")}]
-    assert "may be a list or a number" in done.notices
+    assert "may be a list or a number" in load.fails('sizes,weight\n"3,4",1.250\n')
+    assert load.asked() == [{"sizes": "3,4", "weight": D("1.250")}]
 
 
 @pytest.mark.parametrize(
@@ -95,8 +110,8 @@ def test_decimal_commas_among_commas(load: Importer, content: str, option: str, 
 
 @pytest.mark.long
 def test_a_late_text_decides_for_all_rows(load: Importer) -> None:
-    done = load(table("|".join(["12345678901234567"] * 8000 + ["x"])))
-    assert set(done.column("c")) == {"12345678901234567", "x"} and "'x' on line 8002" in done.notices
+    assert "'x' on line 8002" in load.fails(table("|".join(["12345678901234567"] * 8000 + ["x"])))
+    assert {row["c"] for row in load.asked()} == {"12345678901234567", "x"}
 
 
 @pytest.mark.parametrize(
@@ -107,7 +122,7 @@ def test_a_late_text_decides_for_all_rows(load: Importer) -> None:
         ("-|5|NA", "null = '-'", [None, 5, None]),
         ("-999|5", "null = -999", [None, 5]),
         ("?|x|-", 'null = ["?", "-"]', [None, "x", None]),
-        ("5|NA", "null = ''", ["5", "NA"]),
+        ("true|NA", "null = ''", ["true", "NA"]),
         ("5|NA", "types = 'text'", ["5", "NA"]),
         ("007|8", 'types = {"c": "integer"}', [7, 8]),
         ("yes|0", "types = 'c boolean'", [True, False]),
@@ -125,31 +140,31 @@ def test_options(load: Importer, cells: str, option: str, values: list[Any]) -> 
     "cells", ["31/05/24|1/6/24", "05-31-24|06-01-24", "31-May-24|1-Jun-24", "May 31, 24|June 1, 24"]
 )
 def test_the_hint_for_dates_converts_them(load: Importer, cells: str) -> None:
-    option = load(table(cells)).notices.rpartition("write IMPORT FROM 'a.csv' ")[2]
+    option = load.fails(table(cells)).rpartition("write IMPORT FROM 'a.csv' ")[2]
     load.clear()
     assert load(table(cells), option).column("c") == ["2024-05-31", "2024-06-01"]
 
 
 @pytest.mark.parametrize("ambiguous", ["05/02/2024", "31-May-24"])
 def test_the_notice_for_mixed_dates_shows_an_ambiguous_one(load: Importer, ambiguous: str) -> None:
-    notices = load(table(f"2024-01-05|{ambiguous}|2024-03-09")).notices
+    notices = load.fails(table(f"2024-01-05|{ambiguous}|2024-03-09"))
     assert f"dates such as '{ambiguous}'" in notices
-    assert "mixes date formats" in notices and "date_format" not in notices
+    assert "mixes date formats" in notices and "YY" not in notices
 
 
 @pytest.mark.parametrize("cell", ["31-May-24 10:30", "Fri 31 May 24"])
 def test_no_invalid_date_format_is_suggested(load: Importer, cell: str) -> None:
-    notices = load(table(cell)).notices
-    assert "years have two digits" in notices and "WITH (date_format" not in notices
+    notices = load.fails(table(cell))
+    assert "years have two digits" in notices and "YY" not in notices
 
 
 def test_the_hint_for_a_second_marker_keeps_the_first(load: Importer) -> None:
-    assert 'WITH (null = {"*": ["-"], "c": "?"})' in load(table("1|2|-|?"), "WITH (null = '-')").notices
+    assert 'WITH (null = {"*": ["-"], "c": "?"})' in load.fails(table("1|2|-|?"), "WITH (null = '-')")
 
 
 def test_declared_fields_decide(load: Importer) -> None:
     load.con.execute("CREATE NAMESPACE main (zip TEXT, n INTEGER NOT NULL, price DECIMAL(5, 2))")
-    done = load("key,Zip,n,price\na,10115,007,5\nb,1,x,1\nc,2,,1\n")
+    done = load("key,Zip,n,price\na,10115,007,5\nb,1,x,1\nc,2,,1\n", SKIP)
     assert done.pairs == {"a": {"zip": "10115", "n": 7, "price": D("5.00")}}
     assert [row["reason"][:5] for row in load.rejected()] == ["22P02", "23502"]
     assert load('{"key": "d", "zip": 10115, "n": 1}', name="a.jsonl").pairs["d"]["zip"] == "10115"

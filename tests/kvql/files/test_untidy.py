@@ -29,23 +29,11 @@ def table(*cells: str) -> str:
 
 
 TABLES: dict[str, Case] = {
-    "total": ("name,n\npen,1\nink,2\nTotal,3\n", PENS, "line 4 was skipped because it is the total"),
-    "total in numbers": ("y;n\n20;1,5\n21;2\nSumme:;3,50\n", rows("y,n", (20, D("1.5")), (21, 2)), "totals = true"),
-    "total of money": (
-        'x,n\na,$900\nb,$300.50\nAll items,"$1,200.50"\n',
-        rows("x,n", ("a", 900), ("b", D("300.5"))),
-        "total",
-    ),
-    "total without label": (
-        "x,a,b\np,1,2\nq,3,4\n,4,6\n",
-        rows("x,a,b", ("p", 1, 2), ("q", 3, 4)),
-        "line 4 was skipped",
-    ),
-    "total above a remark": ("name,n\npen,1\nink,2\nTOTAL,3\nby us,\n", [*PENS, {"name": "by us", "n": None}], "total"),
     "doubtful total": ("name,n\npen,1\nink,2\n,3\n", [*PENS, {"name": None, "n": 3}], "line 4 looks like a total"),
     "firm": ("name,n\npen,1\nink,2\nTotal,9\n", [*PENS, {"name": "Total", "n": 9}], "totals = false"),
     "header of numpy": ("# by us\n# x, y\n1, 2\n3, 4\n", rows("# x,y", (1, 2), (3, 4)), "1 comment"),
     "sum by chance": ("name,n\npen,1\nink,2\npad,3\n", [*PENS, {"name": "pad", "n": 3}], ""),
+    "code fence": ("```csv\nname,n\npen,1\nink,2\n```\n", PENS, "above the header"),
     "film": ("name,n\npen,1\nink,2\nTotal Recall,7\n", [*PENS, {"name": "Total Recall", "n": 7}], ""),
     "comments": ('# a\n# b\n# c, "d\nname,n\npen,1\n# x\n#y\n# z, too\nink,2\n', PENS, "6 comments skipped, first on"),
     "comment like a row": ("# by us, today\nname,n\npen,1\nink,2\n", PENS, "1 comment skipped, on line 1"),
@@ -67,7 +55,6 @@ TABLES: dict[str, Case] = {
     "facts as wide": ("Account,123\nPeriod,March\n\nname,n\npen,1\nink,2\n", PENS, "lines 1 to 2"),
     "units": ("name,n\n,kg\npen,1\nink,2\n", PENS, "line 2 was skipped because it appears to contain units"),
     "units in brackets": ("t,v\n[s],(m/s)\n0,1\n", rows("t,v", (0, 1)), "header = 1"),
-    "second header": ("a,n\nName,Zahl\nx,1\n", rows("a,n", ("Name", "Zahl"), ("x", "1")), "header = 2"),
     "row names": (
         '"name","n"\n"1","pen",1\n"2","ink",2\n',
         [{"column1": n, **row} for n, row in enumerate(PENS, 1)],
@@ -98,7 +85,6 @@ TABLES: dict[str, Case] = {
     "TSV": ('a\tt\nx\t"Night\ny\tday\nz\t12"\n', rows("a,t", ("x", '"Night'), ("y", "day"), ("z", '12"')), "quote"),
     "TSV with one quote": ('t\tn\nx\t1\n"Night\t2\n', rows("t,n", ("x", 1), ('"Night', 2)), "entire rows"),
     "TSV with all quotes": ('"a"\t"t"\n"x"\t"y\nz\tw"\n', rows("a,t", ("x", "y\nz\tw")), "look like separate rows"),
-    "two totals": ("name,n\npen,1\nink,2\nTotal,3\nTotal,6\n", [*PENS, {"name": "Total", "n": 3}], "line 4 looks"),
     "TSV with lines": ('t\tn\n"a\nb"\t1\n', rows("t,n", ("a\nb", 1)), ""),
     "aligned": ("name    n\n----  ---\npen     1\nink     2\n", PENS, "aligned with spaces"),
     "aligned words": (
@@ -118,13 +104,11 @@ TABLES: dict[str, Case] = {
     "euros": (table("1.200,50 €", "3\xa0€"), column(D("1200.5"), 3), "currency €"),
     "codes of money": (table("CHF 1'200.50", "CHF 3"), column(D("1200.5"), 3), "currency CHF"),
     "percent": (table("12%", "+0.5%", "-3 %"), column(12, D("0.5"), -3), "percent sign"),
-    "two currencies": (table("$1", "€2"), column("$1", "€2"), "have different units"),
-    "shares": (table("12%", "0.5"), column("12%", "0.5"), "is read as text"),
     "codes": (table("USD1", "USD2"), column("USD1", "USD2"), ""),
     "dates": (
         table("2026-9-1", "2026-10-12", "2026/1/5 7:05"),
         column("2026-09-01", "2026-10-12", "2026-01-05 07:05"),
-        "zeros",
+        "ISO 8601",
     ),
     "no dates": (table("2026-1-77", "2026-14-2"), column("2026-1-77", "2026-14-2"), ""),
     "formulas": (table('="007"', '"=""8"""', '=""', "=1+1"), column("007", "8", "", "=1+1"), "in 3 cells"),
@@ -181,7 +165,7 @@ def test_the_rows_as_they_were_meant(load: Importer, monkeypatch: pytest.MonkeyP
         ("% a\nname,n\npen,1\n%b,5\nink,2\n", "comment = '%'", PENS),
         ("t\n# a\n", "comment = ''", [{"t": "# a"}]),
         ("name,n\nName,Zahl\npen,1\nink,2\n", "header = 2", PENS),
-        ("t,n\n,kg\nx,1\n", "header = 1", rows("t,n", (None, "kg"), ("x", "1"))),
+        ("t,n\n,kg\nx,1\n", "header = 1, types = 'text'", rows("t,n", (None, "kg"), ("x", "1"))),
         ("t,u\na,b,c\n", "row_names = true", rows("column1,t,u", ("a", "b", "c"))),
         ("t,u\na\nb,c\n", "fill = true", rows("t,u", ("a", None), ("b", "c"))),
         ('t,u\n"a,b\n', "quote = ''", rows("t,u", ('"a', "b"))),
@@ -207,10 +191,11 @@ def test_options(load: Importer, content: str, option: str, expected: list[dict[
     ("content", "hint"),
     [
         ("t,n\na,1\nb\n", "WITH (fill = true)"),
+        ("a,n\nName,Zahl\nx,1\n", "WITH (header = 2)"),
+        (table("12%", "0.5"), 'WITH (types = {"c": "text"})'),
         ("t,n\na,\nb,1\n% c\n", "WITH (comment = '%')"),
         ("t,u\na,b,c\nd,e\nf,g\n", "WITH (row_names = true)"),
         ('t,n\n"a"b,1\nc,2\n', "WITH (quote = '')"),
-        ("key,value\na,1\nb,2\ntotal,3\n", "WITH (totals = false)"),
         ("a,b,c\nx,y,z\nSource:,us\nNote:,none\n", "WITH (fill = true)"),
         ("Station,Ulm\nHeight,480\nday,temp\n1,3.5\n2,4.5\n", "WITH (skip = 2)"),
         ('{"x": {"a": 1, "b": 2, "c": 3}, "y": {"a": 1, "b": 2, "c": 3}}', "WITH (layout = 'columns')"),
@@ -221,7 +206,11 @@ def test_options(load: Importer, content: str, option: str, expected: list[dict[
     ],
 )
 def test_a_doubt_names_its_option(load: Importer, content: str, hint: str) -> None:
-    assert hint in load(content).notices
+    try:
+        told = load(content).notices
+    except kvql.Error as error:
+        told = error.hint or ""
+    assert hint in told
 
 
 @pytest.mark.parametrize("wrapper", ["%s", '{"data": %s}'])
@@ -273,3 +262,20 @@ def test_the_hint_for_a_name_with_a_dot(load: Importer) -> None:
     load("user.name,user.age\nAnn,31\n")
     with pytest.raises(kvql.ProgrammingError, match=r'did you mean "user\.name"\?'):
         load.con.execute("SELECT user.name").fetchall()
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        "y;n\n20;1,5\n21;2\nSumme:;3,50\n",
+        'x,n\na,$900\nb,$300.50\nAll items,"$1,200.50"\n',
+        "x,a,b\np,1,2\nq,3,4\n,4,6\n",
+        "name,n\npen,1\nink,2\nTotal,3\nTotal,6\n",
+    ],
+)
+def test_a_total_is_only_skipped_on_request(load: Importer, monkeypatch: pytest.MonkeyPatch, content: str) -> None:
+    assert "line 4 looks like a total" in load.fails(content)
+    assert len(load(content, "WITH (totals = false)").values) == 2
+    monkeypatch.setattr("kvql.files.readers.delimited._BLOCK", 16)
+    monkeypatch.setattr("kvql.files.types.tables.PIECE_LENGTH", 16)
+    assert "line 4 looks like a total" in load.fails(content)

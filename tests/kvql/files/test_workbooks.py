@@ -9,9 +9,13 @@ from decimal import Decimal
 
 import pytest
 
-from tests.kvql.files.importer import Importer
+import kvql
+from tests.kvql.files.importer import SKIP, Importer
 
-STYLES = '<styleSheet><cellXfs><xf numFmtId="0"/><xf numFmtId="14"/></cellXfs></styleSheet>'
+STYLES = (
+    '<styleSheet><numFmts><numFmt numFmtId="164" formatCode="00000"/></numFmts><cellXfs><xf numFmtId="0"/>'
+    '<xf numFmtId="14"/><xf numFmtId="20"/><xf numFmtId="164"/></cellXfs></styleSheet>'
+)
 RELATIONS = "http://schemas.openxmlformats.org/officeDocument/2006/relationships"
 
 
@@ -44,25 +48,46 @@ def xml(value: str | float) -> str:
 def test_a_sheet_with_a_title_that_begins_at_c5(load: Importer) -> None:
     cells = {"C5": "Orders", "C7": "id", "D7": "day", "E7": "sum", "F7": "zip"}
     first = {"C8": 1, "D8": ' s="1"><v>45293</v></c>', "E8": "><f>1.1+2.2</f><v>3.3000000000000003</v></c>"}
-    done = load(workbook(Orders={**cells, **first, "F8": "01067", "C9": 1}), "KEY id", "a.xlsx")
-    assert done.pairs == {"1": {"day": "2024-01-02", "sum": Decimal("3.3"), "zip": "01067"}}
+    done = load(workbook(Orders={**cells, **first, "F8": "01067", "C9": 1}), f"KEY id {SKIP}", "a.xlsx")
+    assert done.pairs == {"1": {"day": "2024-01-02", "sum": Decimal("3.3000000000000003"), "zip": "01067"}}
     assert "skipped line 5 above the header: 'Orders'" in done.notices and "rejected: line 9" in done.notices
 
 
 def test_several_sheets(load: Importer) -> None:
     book = workbook(Empty={}, One={"A1": "key", "A2": "a"}, Two={"A1": "key", "A2": "b"})
-    done = load(book, name="a.xlsx")
-    assert list(done.pairs) == ["a"] and "only the sheet 'One' is read" in done.notices
+    assert "WITH (sheet = 'One') or " in load.fails(book, name="a.xlsx")
+    cursor = load.con.execute("FROM 'a.xlsx'")
+    assert cursor.fetchall() == [("a",)] and "only the sheet 'One' is read" in cursor.notices[0].message
+    with pytest.raises(kvql.Error, match="several sheets with data"):
+        load.con.execute("CREATE TABLE t AS FROM 'a.xlsx'")
+    load(book, "WITH (sheet = 'One')", "a.xlsx")
     assert load(book, "WITH (sheet = 'two')", "a.xlsx") == ({"a": None, "b": None}, "")
     assert "key already exists: b" in load.fails(book, "WITH (sheet = 3)", "a.xlsx")
     assert "the sheets are 'Empty', 'One', 'Two'" in load.fails(book, "WITH (sheet = 4)", "a.xlsx")
 
 
-def test_cells_without_a_value_get_a_notice(load: Importer) -> None:
+def test_an_uncalculated_formula_is_undecided(load: Importer) -> None:
     wrong = {"B2": ' t="e"><v>#DIV/0!</v></c>', "C2": "><f>1+1</f><v/></c>", "D2": ' t="str"><f>""</f><v></v></c>'}
-    done = load(workbook(S={"A1": "a", "B1": "b", "C1": "c", "D1": "d", "A2": 1, **wrong}), name="a.xlsx")
-    assert done.values == [{"a": 1, "b": None, "c": None, "d": None}]
-    assert "2 cells with an error or a formula without a result" in done.notices
+    book = workbook(S={"A1": "a", "B1": "b", "C1": "c", "D1": "d", "A2": 1, **wrong})
+    assert "the formula in cell C2 has never been calculated" in load.fails(book, name="a.xlsx")
+    done = load(book, """WITH (null = {"c": "#UNCALCULATED"})""", "a.xlsx")
+    assert done.values == [{"a": 1, "b": "#DIV/0!", "c": None, "d": None}]
+
+
+@pytest.mark.parametrize(
+    ("style", "stored", "value"),
+    [
+        (0, "12345678901234.56", Decimal("12345678901234.56")),
+        (0, "9999999999999999", 9999999999999999),
+        (0, "1.1000000000000001", Decimal("1.1")),
+        (1, "-11741", "1867-11-07"),
+        (2, "-0.25", "-6:00:00"),
+        (3, "2134", "02134"),
+    ],
+)
+def test_a_cell_gives_its_stored_value(load: Importer, style: int, stored: str, value: object) -> None:
+    book = workbook(S={"A1": "name", "B1": "c", "A2": "x", "B2": f' s="{style}"><v>{stored}</v></c>'})
+    assert load(book, name="a.xlsx").column("c") == [value]
 
 
 def test_the_decimal_mark_concerns_only_texts(load: Importer) -> None:

@@ -52,12 +52,11 @@ def test_the_namespace_is_named_after_the_file(path: str, name: str) -> None:
 
 
 @pytest.mark.long
-def test_doubtful_cells_and_rejected_rows_get_notices_and_no_file(kvql: Kvql, tmp_path: Path) -> None:
-    (tmp_path / "a.csv").write_text("id,n\n1,1\n2,2\n3,x3\n4,4,4\n")
-    done = kvql("a.csv", "--no-header", "-c", "SELECT count(n)")
-    assert done.stdout == "3\n"
-    assert "'x3' on line 4" in done.stderr
-    assert "1 row was rejected: line 5" in done.stderr
+def test_an_undecided_column_can_only_be_printed(kvql: Kvql, tmp_path: Path) -> None:
+    (tmp_path / "a.csv").write_text("id,n\n1,1\n2,2\n3,x3\n")
+    done = kvql("a.csv", "--no-header", "-c", "SELECT n WHERE id = 3; SELECT max(n)")
+    assert (done.returncode, done.stdout) == (3, "x3\n")
+    assert "undecided: 'x3' on line 4" in done.stderr
     assert """write FROM 'a.csv' WITH (null = {"n": "x3"})""" in done.stderr
     assert [path.name for path in tmp_path.iterdir()] == ["a.csv"]
 
@@ -156,27 +155,34 @@ def test_queries_read_the_file_as_they_read_its_pairs(
 
 @pytest.mark.long
 def test_a_cancelled_import_begins_again(tmp_path: Path) -> None:
-    (tmp_path / "a.csv").write_text("n,t\n" + "".join(f"{n},{'x' * (1 << 20 if n == 7 else 1)}\n" for n in range(5000)))
+    (tmp_path / "a.csv").write_text("n,t\n" + "".join(f"{n},x\n" for n in range(5000)))
     with connect(":memory:") as client:
         file, checks = opened(tmp_path / "a.csv", client), iter(range(2))
         with pytest.raises(StopIteration):
             file.store.import_rows(lambda: next(checks))
         assert client.run("SELECT count(*)").rows == [(5000,)]
         client.run("DELETE '000000000001'")
-        result = client.run("SELECT count(*)")
-        assert result.rows == [(4998,)] and "the store rejected 1 row, such as row 8" in result.notices[0].message
+        assert client.run("SELECT count(*)").rows == [(4999,)]
         file.close()
 
 
 @pytest.mark.long
-def test_each_query_reports_rejected_rows(kvql: Kvql, tmp_path: Path) -> None:
+def test_no_statement_runs_on_part_of_a_file(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text("id,n\n1,1\n2,2\n4,4,4\n")
-    done = kvql("a.csv", "-c", "SELECT sum(n); SELECT 1; COUNT; PUT b 1; FROM a")
-    assert done.stderr.count("1 row was rejected: line 4") == 3
+    done = kvql("a.csv", "-c", "SELECT sum(n)")
+    assert (done.returncode, done.stdout) == (3, "")
+    assert "line 4" in done.stderr and "ignore_errors = true" in done.stderr
+    (tmp_path / "a.csv").write_text(f"id,t\n1,x\n2,{'x' * (1 << 20)}\n")
+    assert "row 2 of the file: value is too large" in kvql("a.csv", "-c", "DELETE FROM a WHERE id = 1").stderr
+
+
+@pytest.mark.long
+def test_the_console_checks_the_columns_of_its_file(tmp_path: Path) -> None:
+    (tmp_path / "a.csv").write_text("n,paid\n1,Yes\n2,No\nclosed,No\n")
     with Ui(tmp_path / "a.csv", cwd=tmp_path) as ui:
         console = ui.client()
-        for _ in range(5):
-            assert "1 row was rejected: line 4" in str(console.query("SELECT sum(n) FROM a").json)
+        assert console.query("SELECT max(n) FROM a").failure[1] == "22P02"
+        assert console.query("SELECT n FROM a WHERE paid = TRUE").rows == [["1"]]
         assert console.query("FROM 'a.csv'").failure[1] == "0A000"
 
 

@@ -149,6 +149,7 @@ def test_a_preview_erases_no_table(run):
 def test_a_preview_writes_no_file_and_creates_no_store(run):
     Path("users.csv").write_text("id,name\n5,eve\n6,too,many\n")
     script = "EXPORT users TO 'a.csv'; COPY users TO 'b.csv'; IMPORT FROM 'users.csv' INTO users"
+    script += " WITH (ignore_errors = true)"
     code, printed, said = run("./shop", "--preview", "-c", script)
     assert (code, [row[:2] for row in changes(printed)]) == (0, [("INSERT", "users")]), said
     assert said.count("EXPORT is skipped in a preview") == 2

@@ -22,7 +22,7 @@ def run(tmp_path, monkeypatch, capsys):
         "IMPORT FROM :file",
         "FROM '**/*.csv'",
         "SOURCE 'gone.kvql'",
-        "IMPORT FROM 'other.csv'; FROM 'other.csv.rejected.jsonl'",
+        "IMPORT FROM 'other.csv' WITH (ignore_errors); FROM 'other.csv.rejected.jsonl'",
     ],
 )
 def test_a_preview_stops_at_a_file_that_it_did_not_write(run, read, exists):

@@ -90,7 +90,7 @@ def test_parquet_of_others(kvql: Kvql, tmp_path: Path) -> None:
             [timestamp '2026-01-02 03:04:05', '2026-01-02 03:04:05.50'] AS times,
             {{'t': '2026-01-02 03:04:05+01'::TIMESTAMPTZ}} AS zone
         FROM range(5000) t(i)) TO '{tmp_path}/a.parquet' (FORMAT parquet, ROW_GROUP_SIZE 2048)""")
-    done = kvql("./s", "--format", "table", "-c", "IMPORT FROM 'a.parquet' KEY id")
+    done = kvql("./s", "--format", "table", "-c", "IMPORT FROM 'a.parquet' KEY id WITH (ignore_errors)")
     assert "4,999 pairs imported" in done.stdout, done.stderr
     assert done.stdout.endswith(
         ": id integer, price decimal, day text, list json, bytes bytes, clock text, utc_clock text, exact text, "

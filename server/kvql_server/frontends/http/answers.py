@@ -6,7 +6,7 @@ end with the error. For JSON and CSV the connection is cut, because their reader
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -16,6 +16,7 @@ from starlette.types import Send
 
 from kvql import errors
 from kvql.errors import Error, Reason
+from kvql.files.json_columns import as_cells
 from kvql.files.writers import delimited
 from kvql.result import Notice, Result, ResultColumn
 from kvql.values import as_json
@@ -144,7 +145,7 @@ class Results(Answer):
                 declared = [column.declared for column in result.columns]
                 async for page in pages_of(result):
                     async for rows in _pieces(page, self._caller.work):
-                        await self._write(self._rows(list(as_texts(declared, rows)), is_first=not count))
+                        await self._write(self._rows(list(self._spelled(declared, rows)), is_first=not count))
                         count += len(rows)
         finally:
             if isinstance(result.rows, Pages):
@@ -160,6 +161,9 @@ class Results(Answer):
         if result.namespace:
             end["namespace"] = result.namespace
         await self._write(self._tail(end | more))
+
+    def _spelled(self, declared: Sequence[str], rows: Sequence[Row]) -> Iterable[Row]:
+        return as_texts(declared, rows)
 
     def _head(self, columns: Sequence[ResultColumn] | None) -> str:
         self._closing = "" if columns is None else "],"
@@ -229,11 +233,14 @@ class Tables(Results):
     shows_its_end = False
     _writer: delimited.Writer | None = None
 
+    def _spelled(self, declared: Sequence[str], rows: Sequence[Row]) -> Iterable[Row]:
+        return as_texts(declared, as_cells(declared, rows))
+
     def _head(self, columns: Sequence[ResultColumn] | None) -> str:
         if columns is None:
             return ""
         gap = "" if self._writer is None else delimited.CSV.line_end
-        self._writer = delimited.Writer(delimited.CSV, None if self._is_exact else delimited.Formulas(escapes=True))
+        self._writer = delimited.Writer(delimited.CSV, None if self._is_exact else delimited.Formulas())
         return gap + self._writer.header([column.name for column in columns])
 
     def _rows(self, rows: Sequence[Row], *, is_first: bool) -> str:

@@ -33,6 +33,8 @@ if TYPE_CHECKING:
     from kvql.client.events import Events as Watch
 
 T = TypeVar("T")
+Prepare = Callable[[ast.Statement], ast.Statement]
+"""For a data file: returns the statement to run, or raises an error if it depends on an undecided column."""
 _IDLE_MAX: Final = 4
 _WAIT_S: Final = 0.5
 """The time after which the thread of a watch returns without events, so that the watch can be ended."""
@@ -67,6 +69,7 @@ class Connected(StoreAccess):
     """The store that ``client`` has opened. ``on_link`` is called with each new token for a link."""
 
     has_passwords = False
+    prepare: Prepare | None = None
 
     def __init__(self, client: Client, name: str, on_link: Callable[[str], None]) -> None:
         self.settings, self.name, self.namespace = Settings(), name, client.namespace
@@ -86,6 +89,7 @@ class Connected(StoreAccess):
         if _digest(credentials.secret) not in self._tokens:
             raise _needs_link()
         call = _Call(self._client.user, self.namespace, self._borrow, self.settings, self._client.claims)
+        call.prepare = self.prepare
         self._calls.add(call)
         try:
             yield call
@@ -143,6 +147,8 @@ def _needs_link() -> Error:
 class _Call(Caller):
     """A running request. It borrows a worker for its first statement."""
 
+    prepare: Prepare | None = None
+
     def __init__(
         self, user: str, namespace: str, borrow: Callable[[], Any], settings: Settings, claims: Claims
     ) -> None:
@@ -179,6 +185,10 @@ class _Call(Caller):
             statement = one.statement or _CONTROL[request.transaction.action]
         run = partial(worker.client.run, timeout=self._timeout_s, key=request.idempotency_key or None)
         try:
+            if self.prepare is not None and one.statement is not None:
+                prepared = await worker.do(self.prepare, one.statement)
+                # The request has the values of any parameters, so such a statement can't be compiled again.
+                statement = statement if prepared is one.statement or request.has_parameters else prepared
             result = await worker.do(run, statement)
         except Error as e:
             raise text_statements.located(e, one) from None

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
-from kvql_server.frontends.http.connected import Connected
+from kvql_server.frontends.http.connected import Connected, Prepare
 from kvql_server.frontends.http.listener import HttpListener
 from kvql_server.frontends.http.routes import Site
 from kvql_server.frontends.shared.listener import listen
@@ -20,19 +20,20 @@ if TYPE_CHECKING:
 _CONNECTIONS_MAX: Final = 200
 
 
-def serve(client: Client, name: str, port: int, on_link: Callable[[str], None]) -> None:
+def serve(client: Client, name: str, port: int, on_link: Callable[[str], None], prepare: Prepare | None = None) -> None:
     """Serve until Ctrl-C or SIGTERM. ``on_link`` gets the first link, and a new one after each was used."""
     with contextlib.suppress(KeyboardInterrupt):
-        asyncio.run(_serve(client, name, port, on_link))
+        asyncio.run(_serve(client, name, port, on_link, prepare))
 
 
-async def _serve(client: Client, name: str, port: int, on_link: Callable[[str], None]) -> None:
+async def _serve(client: Client, name: str, port: int, on_link: Callable[[str], None], prepare: Prepare | None) -> None:
     try:
         sockets = listen("127.0.0.1", port)
     except OSError as e:
         message = f"cannot listen on port {port}: {e.strerror}"
         raise errors.error(errors.CANNOT_CONNECT, message, hint="choose another port with --port") from None
     store_access = Connected(client, name, lambda token: on_link(f"http://127.0.0.1:{listener.port}/#token={token}"))
+    store_access.prepare = prepare
     listener = HttpListener(Site(store_access), store_access.settings, sockets, None, _CONNECTIONS_MAX)
     stop = asyncio.Event()
     with contextlib.suppress(NotImplementedError):  # on Windows

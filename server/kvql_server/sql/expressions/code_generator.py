@@ -495,7 +495,7 @@ class Builder(CodeWriter):
         if any(child.document for child in children):
             count = _json_operands(node)
             children = [*map(_as_document, children[:count]), *children[count:]]
-        if any(child.type.has_written_times for child in children):
+        if any(child.type.times for child in children):
             from kvql_server.sql.expressions.file_times import for_operator
 
             children = for_operator(self, node, children)

@@ -12,7 +12,7 @@ from kvql.language.names import short
 from kvql.result import Notice, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, date_texts
-from kvql.values.date_texts import DATE, TimeForm
+from kvql.values.date_texts import DATE, TIMESTAMP, TimeForm
 from kvql.values.sql_types import named
 from kvql.values.texts import NULL_MARKERS
 from kvql_server.catalog.records import Field
@@ -65,9 +65,18 @@ def _as_text(item: Item) -> Item:
 def for_operator(builder: Builder, node: Node, operands: list[Item]) -> list[Item]:
     """Return the operands of a cast, a sum, a difference or a function."""
     converted = [*operands]
+    if node.is_cast and named(node.name).name == "date":
+        converted[0] = _as_day(builder, operands[0])
     for at in _positions_of_times(node, operands):
-        converted[at] = as_iso(builder, operands[at])
+        converted[at] = as_iso(builder, converted[at])
     return converted
+
+
+def _as_day(builder: Builder, item: Item) -> Item:
+    """Return the day on which a file's timestamp is written. A conversion to UTC could give the day before or after."""
+    if item.type.times is None or item.type.times[0] != TIMESTAMP:
+        return item
+    return _as_text(own_order.applied(builder, FileTimes(item.type.times[1]).as_day, item))
 
 
 def as_iso(builder: Builder, item: Item) -> Item:
@@ -82,7 +91,9 @@ def for_field(builder: Builder, item: Item, field: Field) -> Item:
     assert item.type.times is not None
     if not takes_times(field):
         return item
-    if item.type.has_written_times:
+    if named(field.type).name == "date":
+        item = _as_day(builder, item)
+    if item.type.times is not None and item.type.has_written_times:
         item = own_order.applied(builder, FileTimes(item.type.times[1]).as_iso, item)
     return _as_text(own_order.applied(builder, _without_marker, item))
 

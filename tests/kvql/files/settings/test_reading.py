@@ -51,7 +51,7 @@ def test_what_older_yaml_reads_differently_is_named(load):
 
 
 @pytest.mark.parametrize(("name", "content", "value", "named"), [
-    ("a.yaml", "a:\n- 007\n- 1e3", [7, 1000], "007 becomes 7 (line 2), 1e3 becomes 1000.0 (line 3)"),
+    ("a.yaml", "a:\n- 0o7\n- 1e3", [7, 1000], "0o7 becomes 7 (line 2), 1e3 becomes 1000.0 (line 3)"),
     ("a.toml", "a = [\n[0o17], 1_000]", [[15], 1000], "0o17 becomes 15 (line 2), 1_000 becomes 1000 (line 2)"),
     ("a.toml", "a.b = 2026-01-05 09:00:00Z", {"b": "2026-01-05T09:00:00Z"}, "are read as strings: a.b"),
     ("a.properties", "a=C:\\data", "C:data", "dropped, as in Java: a (line 1)"),
@@ -151,5 +151,18 @@ def test_a_yaml_list_has_the_rows_of_a_json_array(load, end):
 
 def test_a_rejected_item_of_a_yaml_list_has_its_line(load):
     with pytest.warns(ResultWarning, match="line 5"):
-        done = load("-\n  a: 1, 2\n  b: 3, 4\n\n- 5, 6\n", name="a.yaml")
+        done = load("-\n  a: 1, 2\n  b: 3, 4\n\n- 5, 6\n", "WITH (ignore_errors = true)", "a.yaml")
     assert done.values == [{"a": "1, 2", "b": "3, 4"}]
+
+
+def test_codes_in_yaml_stay_strings(load):
+    done = load("mode: 0644\nzip: 01234\nphone: +4930123\nzero: 0\n", "WITH (strict = true)", "a.yaml")
+    assert done.pairs == {"mode": "0644", "zip": "01234", "phone": "+4930123", "zero": 0}
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [("a.yaml", "a:\xa01\n"), ("a.yaml", "a:\n\xa0\xa0b: 1\n"), ("a.toml", "a\xa0= 1\n"), ("a.toml", "a =\xa01\n")],
+)
+def test_a_no_break_space_is_named(load, name, content):
+    assert "has a no-break space (U+00A0)" in load.fails(content, name=name)

@@ -198,7 +198,7 @@ def test_an_import_is_one_commit(admin, ports, server, tmp_path):
     revision = newest(admin)
     rows.write_text("id,body\n7,x\n1,duplicate\n8,y\n9,z\n")
     with con:
-        con.execute(f"IMPORT FROM '{rows}' INTO notes")
+        con.execute(f"IMPORT FROM '{rows}' INTO notes WITH (ignore_errors = true)")
     [(_, _, _, changes, *_)] = admin.execute(f"SHOW HISTORY WHERE revision > {revision}").fetchall()
     assert changes == {"notes": {"inserted": 3}}
     assert "duplicate" in (tmp_path / "rows.csv.rejected.jsonl").read_text()

@@ -174,7 +174,11 @@ def test_an_upload_in_another_encoding_needs_the_option(client):
 def test_an_upload_is_previewed_and_imported(client):
     assert ["column", "total", "decimal"] in upload(client, ORDERS, dry_run="true").rows
     assert client.query("SHOW NAMESPACES").rows == []
-    reply = upload(client, gzip.compress(ORDERS.encode()), name="../../orders.csv.gz", clauses="KEY id")
+    failed = upload(client, ORDERS, clauses="KEY id")
+    assert failed.failure == (409, "23505") and b"2 pairs written, up to line 3" in failed.body
+    client.query("DELETE FROM orders WHERE TRUE")
+    clauses = "KEY id WITH (ignore_errors = true)"
+    reply = upload(client, gzip.compress(ORDERS.encode()), name="../../orders.csv.gz", clauses=clauses)
     report, rejected = reply.json["results"]
     assert report["row_count"] == 2 and rejected["rows"] == [[4, "23505 key already exists: o1", "o1;Graz;1"]]
     assert report["revision"] == client.query("SELECT max(key.revision) FROM orders").rows[0][0]
@@ -202,7 +206,7 @@ def test_an_upload_is_only_data(admin):
     assert upload(admin, ORDERS, clauses="; IMPORT FROM 'users.json'").failure == (400, "42601")
     assert upload(admin, "a,b\n1,2\n", name="msgspec.py").json["results"][0]["row_count"] == 1
     reply = upload(admin, "PUT a 1;\nDROP NAMESPACE orders;\n", name="a.kvql")
-    assert reply.rows[0][1].startswith("0A000")
+    assert reply.failure[1] == "0A000"
 
 
 @pytest.mark.long

@@ -172,7 +172,7 @@ def test_the_shell_undoes_a_cascade(db: Any) -> None:
 def test_an_import_is_checked(db: Any, tmp_path: Any) -> None:
     (tmp_path / "players.csv").write_text("id,team\n2,1\n3,9\n")
     with kvql.connect(tmp_path / "store", autocommit=True, files=tmp_path) as other:
-        notices = other.execute(f"IMPORT FROM '{tmp_path}/players.csv' INTO players").notices
+        notices = other.execute(f"IMPORT FROM '{tmp_path}/players.csv' INTO players WITH (ignore_errors)").notices
     assert "players_team_fkey" in str(notices)
     assert run(db, "SELECT id FROM players") == [(1,), (2,)]
 

@@ -30,6 +30,9 @@ class FileTimes(Ordered):
         """Return a cell in ISO 8601, with its offset."""
         return _as_iso(value, self._order, False) if type(value) is str else value
 
+    def as_day(self, value: Any) -> Any:
+        return (date_texts.day_of(value, self._order) or value) if type(value) is str else value
+
     def sort_key(self, value: Any) -> Any:
         """Return a cell in ISO 8601 and in UTC, so that equal times have equal texts."""
         return _as_iso(value, self._order, True) if type(value) is str else value

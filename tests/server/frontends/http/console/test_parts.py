@@ -147,6 +147,7 @@ def test_a_dropped_file_is_previewed_and_imported(console, admin):
     console.drop("März 2025.csv", "Nr.;Preis\n1;12,50\n2;7\n1;3\n".encode("cp1252"))
     expect(console["dialog th"]).to_have_text(["key", "Nr.integer", "Preisdecimal"])
     assert len(admin.query("SHOW NAMESPACES").rows) == 1
+    console["dialog input[placeholder]"].fill("WITH (ignore_errors = true)")
     console["dialog select"].select_option("Nr.")
     console["dialog button.primary"].click()
     expect(console["dialog .content"]).to_contain_text("key already exists: 1")

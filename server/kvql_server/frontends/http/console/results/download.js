@@ -4,7 +4,7 @@ import { el } from "../base/dom.js";
 import { jsonOf, textOf } from "../base/values.js";
 
 /** The texts that a spreadsheet would run, as in kvql/files/formulas.py. */
-const FORMULA = /^'*[=+\-@\t\r\n＝＋－＠]/;
+const FORMULA = /^(?![0-9 +\-.,()]*$)'*[=+\-@\t\r\n＝＋－＠]/;
 
 function csvCell(cell) {
   if (cell == null) return "";

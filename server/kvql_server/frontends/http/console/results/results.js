@@ -203,11 +203,17 @@ function toggleTable() {
 /** Only a listing runs again for this, because another statement may change data. */
 async function download(save) {
   const { result, sheet } = view;
-  if (hasAll(result)) return save("result", result.listing?.hidesKey ? new Sheet(result, true) : sheet, table.rows);
+  if (hasAll(result)) {
+    const saved = new Sheet(result, true);
+    const positions = new Map(sheet.rows.map((row, at) => [row, at]));
+    const rows = table.rows.map((row) => saved.rows[positions.get(row)]);
+    return save("result", saved, rows);
+  }
   if (!result.listing) return toast("Only part of this result is loaded.");
   toast(`Reading ${counted(totalOf(result), "row")}…`);
   try {
-    const whole = new Sheet((await query(result.listing.wholeText, { namespace: result.readIn, most: Infinity }))[0]);
+    const [all] = await query(result.listing.wholeText, { namespace: result.readIn, most: Infinity });
+    const whole = new Sheet(all, true);
     save("result", whole, whole.rows);
   } catch (error) {
     fill(byId("messages"), message(error));

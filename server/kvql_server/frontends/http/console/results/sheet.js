@@ -17,10 +17,12 @@ function leaves(object, path = []) {
 export class Sheet {
   #fields = new Map();
   #valueAt;
+  #fieldsMax;
 
-  /** A sheet that `isSaved` to a file also has the key of a table's rows. */
+  /** A sheet that `isSaved` to a file also has the key of a table's rows, and all fields. */
   constructor(result, isSaved = false) {
     this.result = result;
+    this.#fieldsMax = isSaved ? Infinity : FIELDS_MAX;
     this.rows = [];
     this.names = result.columns.map(({ name }) => name);
     /** For each column, how a query on the same source names it. */
@@ -48,7 +50,7 @@ export class Sheet {
     let fits = found.length > 0;
     for (const [path, cell] of found) {
       const id = path.join("\0");
-      if (!this.#fields.has(id) && this.#fields.size < FIELDS_MAX) {
+      if (!this.#fields.has(id) && this.#fields.size < this.#fieldsMax) {
         const name = path.join(".");
         this.#fields.set(id, this.names.length);
         this.shown.push(this.names.length);

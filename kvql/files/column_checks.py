@@ -1,0 +1,146 @@
+"""Make sure that a statement does with the columns of its files what the user means, or refuse it before it runs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from functools import cache
+from typing import Any, Final
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.files.column_flow import ColumnFlow, FileColumn, Output, Relation, Stored, Use
+from kvql.files.description import Description
+from kvql.files.hints import add_option
+from kvql.files.host import Session
+from kvql.files.reading import DataFile
+from kvql.files.undecided import Undecided, refusal
+from kvql.language.names import short
+from kvql.node import Node, changed
+from kvql.values.texts import DASHES, NULL_MARKERS, shorten
+
+_BOOLEAN_WORDS: Final = frozenset({"true", "false", "t", "f", "yes", "no", "y", "n"})
+_UNTYPED: Final = ("", "any", "json", "jsonb")
+_NUMBERS: Final = ("integer", "decimal")
+Located = Callable[[Hashable, Error], Error]
+"""Completes an error about a source with the file's name, and prints the options in its hint as part of the source."""
+
+
+def relation_of(source: Hashable, alias: str, names: Sequence[str], *, has_pairs: bool = False) -> Relation:
+    return Relation(alias, [Output(name.lower(), frozenset([FileColumn(source, name)])) for name in names], has_pairs)
+
+
+class ColumnChecks:
+    """The checks of one statement. ``files`` has the files of each source in its ``flow``."""
+
+    def __init__(
+        self, flow: ColumnFlow, files: Mapping[Any, Sequence[DataFile]], session: Session, located: Located
+    ) -> None:
+        self._flow = flow
+        self._files = files
+        self._located = located
+        self._fields = cache(lambda table: _fields_of(session, table))
+
+    def refuse_undecided(self) -> None:
+        """Raise an error if the statement depends on the meaning of an undecided column."""
+        for source, files in self._files.items():
+            undecided = {name: one for file in reversed(files) for name, one in file.undecided.items()}
+            uses = [(one, self._unsafe_use(FileColumn(source, name), one)) for name, one in undecided.items()]
+            if unsafe := [(one, use) for one, use in uses if use is not None]:
+                raise self._located(source, refusal([one for one, _ in unsafe], unsafe[0][1].value))
+
+    def _unsafe_use(self, column: FileColumn, undecided: Undecided) -> Use | None:
+        harmless = (Use.TEXT, Use.NULL_TEST if undecided.is_spelling else Use.CAST)
+        for use in self._flow.uses.get(column, ()):
+            if use not in harmless:
+                return use
+        for write in self._flow.stored:
+            if column in write.columns and not undecided.may_store:
+                kind = self._target_type(write)
+                if kind in _UNTYPED or (undecided.is_spelling and not _is_text(kind)):
+                    return Use.STORE
+        return None
+
+    def _target_type(self, write: Stored) -> str:
+        """Return the declared type of the column that is written, or an empty string."""
+        if write.target is None:
+            return ""
+        fields = self._fields(write.table)
+        if isinstance(write.target, int):
+            return [*list(fields.values())[write.target :], ""][0]
+        return fields.get(write.target, "")
+
+    def refuse_mismatches(self) -> None:
+        """Raise an error if numbers in one file are matched with codes in another, which would never be equal."""
+        for sides in self._flow.matched:
+            for left, right in (sides, sides[::-1]):
+                numbers = [one for one in left if self._any(one, lambda file, name: file.types.get(name) in _NUMBERS)]
+                codes = [one for one in right if self._any(one, lambda file, name: name in file.with_digits)]
+                if numbers and codes and len(left) == len(right) == 1:
+                    message = f"column {short(numbers[0].name)} has numbers, but is compared with a column of strings"
+                    hint = "to read both as text, " + add_option("types", "text", numbers[0].name)
+                    raise self._located(numbers[0].source, errors.error(errors.TYPE_MISMATCH, message, hint=hint))
+
+    def _any(self, column: FileColumn, test: Callable[[DataFile, str], bool]) -> bool:
+        return any(test(file, column.name) for file in self._files[column.source])
+
+    def stored_dates(self) -> list[FileColumn]:
+        """Return the columns of dates that must be converted, because they are stored without a declared type."""
+        converted: dict[FileColumn, None] = {}
+        for write in self._flow.stored:
+            for column in write.columns:
+                has_dates = self._any(column, lambda file, name: name in file.date_converters)
+                if has_dates and self._target_type(write) in _UNTYPED:
+                    converted[column] = None
+        for column in converted:
+            if Use.TEXT in self._flow.uses.get(column, ()):
+                message = f"the dates in column {short(column.name)} are both stored and used as strings"
+                hint = "to convert them to ISO 8601 for both, " + add_option("date_format", "auto", column.name)
+                hint += "; to keep them as they are written, " + add_option("date_format", "", column.name)
+                raise self._located(column.source, errors.error(errors.INVALID, message, hint=hint))
+        return list(converted)
+
+    def with_booleans(self, statement: Any) -> Any:
+        """Return the statement with a cast around each column of words such as Yes and No that it uses as a boolean."""
+        operands = {id(node) for node, columns in self._flow.conditions if any(map(self._has_boolean_words, columns))}
+        return _with_casts(statement, operands) if operands else statement
+
+    def _has_boolean_words(self, column: FileColumn) -> bool:
+        files = [file for file in self._files[column.source] if column.name in file.names]
+        files = [file for file in files if file.types.get(column.name, "text") == "text"]
+        pieces = [piece for file in files for piece in file.pieces]
+        if not pieces or bool in map(type, pieces[0].values(column.name)):
+            return False
+        cells = {cell for piece in pieces for cell in piece.values(column.name) if type(cell) is str}
+        words = {cell for cell in cells if cell.strip().lower() in _BOOLEAN_WORDS}
+        others = [cell for cell in cells - words if cell.strip() not in ("", *NULL_MARKERS, *DASHES)]
+        if words and others:
+            message = (
+                f"column {short(column.name)} is used as a boolean, but {shorten(min(others))} is neither yes nor no"
+            )
+            hint = "compare it with a string instead; or if such cells mean NULL, "
+            hint += add_option("null", sorted(others)[:8], column.name)
+            raise self._located(column.source, errors.error(errors.BAD_CAST, message, hint=hint))
+        return bool(words)
+
+
+def _is_text(kind: str) -> bool:
+    return kind.startswith(("text", "varchar", "char"))
+
+
+def _fields_of(session: Session, table: ast.Name | None) -> dict[str, str]:
+    """Return the types of a table's columns by their names in lower case."""
+    name = table or ast.Name(session.namespace)
+    # DESCRIBE fails if the namespace doesn't exist yet, which would abort a transaction.
+    exists = name.text in {row[0] for row in session.run(ast.ShowNamespaces()).rows}
+    fields = Description.of_namespace(session, name).fields if exists else {}
+    return {column.lower(): kind.split(" ")[0] for column, kind in fields.items()}
+
+
+def _with_casts(node: Any, operands: set[int]) -> Any:
+    if id(node) in operands:
+        return ast.TryCast(node, ast.TypeName("boolean"), span=node.span)
+    if type(node) is tuple:
+        return tuple([_with_casts(part, operands) for part in node])
+    if isinstance(node, Node) and not isinstance(node, ast.File):
+        return changed(node, **{name: _with_casts(getattr(node, name), operands) for name in node._fields})
+    return node

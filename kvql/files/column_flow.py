@@ -1,0 +1,368 @@
+"""Follow the columns of files through a statement, to find out what it does with each of them.
+
+    INSERT INTO t SELECT d FROM (SELECT day AS d, price FROM 'a.csv') WHERE price > 20
+
+This statement stores ``day`` and compares ``price``. A column that is only printed has no use. The client doesn't know
+the columns of tables, so an unqualified name that a file has is taken to mean the file's column.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from enum import Enum
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from kvql import ast
+from kvql.files.used_columns import STRING_FUNCTIONS
+from kvql.language.names import VALUE, exact
+from kvql.node import Node
+
+_OF_STRINGS: Final = STRING_FUNCTIONS | {
+    "concat", "concat_ws", "contains", "ends_with", "length", "lower", "regexp_like", "regexp_matches", "starts_with",
+    "strptime", "to_date", "to_number", "to_timestamp", "try_strptime", "upper",
+}  # fmt: skip
+_PASSING: Final = frozenset({
+    "coalesce", "ifnull", "json_build_object", "json_object", "jsonb_build_object", "row_to_json", "to_json",
+    "to_jsonb",
+})  # fmt: skip
+"""The functions whose result contains their arguments unchanged."""
+_TEXT_TYPES: Final = ("text", "varchar", "character varying", "string")
+
+
+class Use(Enum):
+    """The values of the first four are the verbs for error messages."""
+
+    COMPARE = "compare"
+    SORT = "sort or group by"
+    COMPUTE = "compute with"
+    STORE = "store"
+    CAST = "cast"
+    NULL_TEST = "test"
+    TEXT = "text"
+    """The statement explicitly treats the cells as strings."""
+
+
+class FileColumn(NamedTuple):
+    source: Hashable
+    name: str
+
+
+Columns: TypeAlias = frozenset[FileColumn]
+
+
+class Output(NamedTuple):
+    """A column of a source or a query, with the files' columns that it shows. ``name`` is None for a table's ``*``."""
+
+    name: str | None
+    columns: Columns = frozenset()
+
+
+class Relation(NamedTuple):
+    alias: str
+    outputs: Sequence[Output]
+    has_pairs: bool = False
+    """Whether the rows are the values of a namespace, so that ``value`` is a whole row."""
+
+
+class Stored(NamedTuple):
+    """A write of some columns. The target column is given by its name or position, if it is known."""
+
+    columns: Columns
+    table: ast.Name | None = None
+    target: str | int | None = None
+
+
+Scope: TypeAlias = tuple[Sequence[Relation], ...]
+"""The sources of a query, followed by those of the queries around it."""
+Resolver: TypeAlias = Callable[[ast.File | ast.Name | None], Relation | None]
+"""Describes a file, or a namespace that stands for a file. None asks for the namespace in use."""
+
+
+class ColumnFlow:
+    """The uses of the files' columns in one statement."""
+
+    def __init__(self, statement: Any, resolve: Resolver, is_boolean: Callable[[ast.Expression], bool]) -> None:
+        self._resolve = resolve
+        self._is_boolean = is_boolean
+        self._queries: dict[str, Sequence[Output]] = {}
+        self.uses: dict[FileColumn, list[Use]] = {}
+        self.stored: list[Stored] = []
+        self.matched: list[tuple[Columns, Columns]] = []
+        """The pairs of columns that are compared with each other."""
+        self.conditions: list[tuple[ast.Expression, Columns]] = []
+        """The operands that are used as booleans."""
+        self._statement(statement, ())
+
+    def _use(self, columns: Iterable[FileColumn], use: Use) -> None:
+        for column in columns:
+            self.uses.setdefault(column, []).append(use)
+
+    # ── statements and queries ────────────────────────────────────────────────────────────────────────────────────
+
+    def _statement(self, node: Any, outer: Scope) -> Sequence[Output]:
+        if (clause := getattr(node, "with_", None)) is not None:
+            for query in clause.queries:
+                self._queries[query.name.text.lower()] = _renamed(self._statement(query.select, outer), query.columns)
+        match node:
+            case ast.Select():
+                return self._select(node, outer)
+            case ast.DryRun(statement=inner) | ast.Explain(statement=inner):
+                self._statement(inner, outer)
+            case ast.Export(query=None):
+                source = None if node.namespace is None else ast.Source(node.namespace)
+                query = ast.Select((ast.Item(ast.Star()),), source=source, where=node.where)
+                self.stored.append(Stored(_all(self._select(query, outer))))
+            case ast.Export(query=query) | ast.CreateNamespace(select=ast.Select() as query):
+                self.stored.append(Stored(_all(self._statement(query, outer))))
+            case ast.Let(value=value):
+                self.stored.append(Stored(self._value(value, outer)))
+            case ast.Insert():
+                self._insert(node, outer)
+            case ast.Update() | ast.Delete() | ast.Merge() | ast.PurgeRows():
+                return self._change(node, outer)
+            case _:
+                self._operands(node, outer, Use.COMPARE)
+        return ()
+
+    def _insert(self, node: ast.Insert, outer: Scope) -> None:
+        rows = [[Output("", self._value(cell, outer)) for cell in row] for row in node.rows]
+        for row in rows if node.select is None else [self._statement(node.select, outer)]:
+            is_aligned = all(output.name is not None for output in row)
+            for at, output in enumerate(row):
+                target = _name_of(node.columns[at]) if at < len(node.columns) else at
+                self.stored.append(Stored(output.columns, node.namespace, target if is_aligned else None))
+        self._operands(node.on_conflict, outer, Use.COMPARE)
+
+    def _change(self, node: Any, outer: Scope) -> Sequence[Output]:
+        own = self._source(ast.Source(node.namespace, alias=getattr(node, "alias", None)), outer)
+        scope = (own + self._source(getattr(node, "source", None), outer), *outer)
+        for part in (node, *getattr(node, "clauses", ())):
+            self._condition(getattr(part, "where", None) or getattr(part, "condition", None), scope)
+            for assignment in getattr(part, "assignments", ()):
+                if isinstance(assignment, ast.Assignment):
+                    value = self._value(assignment.value, scope)
+                    self.stored.append(Stored(value, node.namespace, _name_of(assignment.target)))
+            for at, cell in enumerate(getattr(part, "values", ())):
+                target = _name_of(part.columns[at]) if at < len(part.columns) else at
+                self.stored.append(Stored(self._value(cell, scope), node.namespace, target))
+        return self._items(getattr(node, "returning", ()), scope)
+
+    def _select(self, query: ast.Select, outer: Scope) -> Sequence[Output]:
+        implicit = [own] if query.source is None and not outer and (own := self._resolve(None)) else []
+        scope = (implicit or self._source(query.source, outer), *outer)
+        outputs = self._items(query.items, scope)
+        result = [Relation("", outputs)]
+        with_aliases = (scope[0], result, *outer)
+        for condition in (query.where, query.having, query.qualify):
+            self._condition(condition, with_aliases)
+        if query.distinct or query.group_all:
+            self._use(_all(outputs), Use.SORT)
+        keys = [(key, with_aliases) for key in query.group_by]
+        keys += [(key, (result, *scope)) for key in (*query.distinct_on, *[one.expression for one in query.order_by])]
+        for key, own_scope in keys:
+            match key:
+                case ast.Literal(int(position)):
+                    is_aligned = all(output.name is not None for output in outputs[:position])
+                    self._use(_all(outputs[position - 1 : position] if is_aligned else outputs), Use.SORT)
+                case ast.Column((word,)) if word.upper() == "ALL":
+                    self._use(_all(outputs), Use.SORT)
+                case _:
+                    self._use(self._value(key, own_scope), Use.SORT)
+        self._operands((query.windows, query.limit, query.offset), scope, Use.SORT)
+        return outputs
+
+    def _items(self, items: Sequence[ast.Item], scope: Scope) -> list[Output]:
+        outputs: list[Output] = []
+        for item in items:
+            if isinstance(item.expression, ast.Star):
+                outputs += _expanded(item.expression, scope)
+            else:
+                name = item.alias.text.lower() if item.alias else _name_of(item.expression)
+                outputs.append(Output(name or "", self._value(item.expression, scope)))
+        return outputs
+
+    def _source(self, node: Any, outer: Scope) -> list[Relation]:
+        alias = node.alias.text.lower() if getattr(node, "alias", None) else ""
+        match node:
+            case ast.File():
+                file = self._resolve(node) or Relation("", [])
+                return [Relation(alias or file.alias, _renamed(file.outputs, node.columns))]
+            case ast.Source() | ast.Join():
+                name = node.namespace.text.lower()
+                own = Relation(name, self._queries[name]) if name in self._queries else self._resolve(node.namespace)
+                relations = [(own or Relation(name, [Output(None)]))._replace(alias=alias or name)]
+                for join in getattr(node, "joins", ()):
+                    relations += self._source(join, outer)
+                    self._condition(join.condition, (relations, *outer))
+                return relations
+            case ast.Derived():
+                return [Relation(alias, _renamed(self._statement(node.select, outer), node.columns))]
+            case ast.Sampled():
+                return self._source(node.table, outer)
+            case ast.Joined():
+                return self._joined(node, outer)
+            case ast.Combined():
+                return [Relation("", self._combined(node, outer))]
+            case ast.Summary():
+                self._use(_all(self._statement(node.select, outer)), Use.COMPUTE)
+            case _:
+                self._operands(node, outer, Use.COMPUTE)
+        return [] if node is None else [Relation(alias, [Output(None)])]
+
+    def _joined(self, node: ast.Joined, outer: Scope) -> list[Relation]:
+        relations = self._source(node.first, outer)
+        for step in node.steps:
+            right = self._source(step.source, (relations, *outer))
+            names = {name.text.lower() for name in step.using}
+            if step.natural:
+                left_names, right_names = [
+                    {one.name for own in side for one in own.outputs} for side in (relations, right)
+                ]
+                is_unknown = None in left_names | right_names
+                names = set(filter(None, left_names | right_names if is_unknown else left_names & right_names))
+            for name in names:
+                self._match(_named([name], (relations,)), _named([name], (right,)))
+            relations = relations + right
+            self._condition(step.condition, (relations, *outer))
+        return relations
+
+    def _combined(self, node: ast.Combined, outer: Scope) -> Sequence[Output]:
+        outputs = self._statement(node.first, outer)
+        for step in node.steps:
+            others = self._statement(step.select, outer)
+            if any(one.name is None for one in (*outputs, *others)) or len(others) != len(outputs):
+                others = [Output(None, _all(others))] * len(outputs)
+            pairs = list(zip(outputs, others, strict=True))
+            for left, right in () if step.all and step.operator == "UNION" else pairs:
+                self._match(left.columns, right.columns)
+            outputs = [Output(left.name, left.columns | right.columns) for left, right in pairs]
+        return outputs
+
+    # ── expressions ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _match(self, left: Columns, right: Columns) -> None:
+        self._use(left | right, Use.COMPARE)
+        self.matched.append((left, right))
+
+    def _condition(self, node: ast.Expression | None, scope: Scope) -> None:
+        if node is not None and (columns := self._value(node, scope)):
+            self._use(columns, Use.COMPARE)
+            self.conditions.append((node, columns))
+
+    def _operands(self, node: Any, scope: Scope, use: Use) -> None:
+        """Note the same use for all expressions in a tuple, or in the fields of a node."""
+        parts = node if type(node) is tuple else [getattr(node, name) for name in getattr(node, "_fields", ())]
+        for part in parts:
+            if type(part) is tuple:
+                self._operands(part, scope, use)
+            elif isinstance(part, Node):
+                self._use(self._value(part, scope), use)
+
+    def _value(self, node: Any, scope: Scope) -> Columns:
+        """Note the uses inside an expression, and return the columns whose cells it passes on unchanged."""
+        match node:
+            case ast.Column(parts):
+                return _named([exact(part).lower() for part in parts], scope)
+            case ast.Index(ast.Column((word,)), ast.Literal(str(name))) if word.lower() == VALUE:
+                return _named([VALUE, name.lower()], scope)
+            case ast.Star():
+                return _all(_expanded(node, scope)) if node.qualifier else frozenset()
+            case ast.Select():
+                return _all(self._statement(node, scope))
+            case ast.Subquery(query) | ast.ArraySubquery(query):
+                return self._value(query, scope)
+            case ast.Exists(query):
+                self._value(query, scope)
+            case ast.JsonObject(members):
+                return self._values([value for _, value in members], scope)
+            case ast.JsonArray(items) | ast.Array(items) | ast.Row(items):
+                return self._values(items, scope)
+            case ast.Call(name, arguments) if name in _PASSING:
+                return self._values(arguments, scope)
+            case ast.Call("nullif", (operand, ast.Literal(str()))):
+                return self._value(operand, scope)
+            case ast.Case(operand, whens, otherwise):
+                for when, _ in whens:
+                    self._condition(when if operand is None else ast.Compare("=", operand, when), scope)
+                return self._values([otherwise, *[then for _, then in whens]], scope)
+            case _:
+                self._operation(node, scope)
+        return frozenset()
+
+    def _values(self, nodes: Iterable[Any], scope: Scope) -> Columns:
+        return frozenset(column for node in nodes for column in self._value(node, scope))
+
+    def _operation(self, node: Any, scope: Scope) -> None:
+        match node:
+            case ast.And(terms) | ast.Or(terms):
+                for term in terms:
+                    self._condition(term, scope)
+            case ast.Not(operand) | ast.IsTest(operand, ast.TestKind.TRUE | ast.TestKind.FALSE):
+                self._condition(operand, scope)
+            case ast.IsTest():
+                self._operands(node, scope, Use.NULL_TEST)
+            case ast.Compare(_, operand, other) | ast.In(operand, (other, *_)) if self._is_boolean(other):
+                self._condition(operand, scope)
+            case ast.Compare(_, other, operand) if self._is_boolean(other):
+                self._condition(operand, scope)
+            case ast.Compare("=" | "<>" | "!=", operand, other) if _is_word(other):
+                self._operands(node, scope, Use.TEXT)
+            case ast.In(operand, items) if items and all(map(_is_word, items)):
+                self._operands(node, scope, Use.TEXT)
+            case ast.Compare(_, left, right) | ast.Quantified(_, left, right):
+                self._match(self._value(left, scope), self._value(right, scope))
+            case ast.In(operand, items):
+                self._match(self._value(operand, scope), self._values((*items, node.select), scope))
+            case ast.Cast(_, kind) | ast.TryCast(_, kind):
+                self._operands(node, scope, Use.TEXT if kind.name.lower() in _TEXT_TYPES else Use.CAST)
+            case ast.Like() | ast.Chain(rest=(("||", _), *_)):
+                self._operands(node, scope, Use.TEXT)
+            case ast.Call(name):
+                self._condition(node.filter, scope)
+                self._operands((node.order_by, node.over), scope, Use.SORT)
+                use = Use.NULL_TEST if name == "count" and not node.distinct else Use.COMPUTE
+                self._operands(node.arguments, scope, Use.TEXT if name in _OF_STRINGS else use)
+            case ast.Order() | ast.Window():
+                self._operands(node, scope, Use.SORT)
+            case _:
+                self._operands(node, scope, Use.COMPARE if isinstance(node, ast.Between) else Use.COMPUTE)
+
+
+def _is_word(node: ast.Expression) -> bool:
+    """Return whether an operand is a string that can't be a number or a date, such as ``'unknown'``."""
+    return isinstance(node, ast.Literal) and type(node.value) is str and not any(map(str.isdigit, node.value))
+
+
+def _name_of(node: Any) -> str | None:
+    return exact(node.parts[-1]).lower() if isinstance(node, ast.Column) else None
+
+
+def _all(outputs: Iterable[Output]) -> Columns:
+    return frozenset(column for output in outputs for column in output.columns)
+
+
+def _renamed(outputs: Sequence[Output], names: Sequence[ast.Name]) -> Sequence[Output]:
+    renamed = [Output(name.text.lower(), output.columns) for name, output in zip(names, outputs, strict=False)]
+    return [*renamed, *outputs[len(names) :]]
+
+
+def _expanded(star: ast.Star, scope: Scope) -> list[Output]:
+    qualifier = (star.qualifier or "").lower()
+    relations = [one for one in scope[0] if qualifier in ("", one.alias) or (qualifier == VALUE and one.has_pairs)]
+    excluded = {name.text.lower() for name in star.excluded}
+    return [output for one in relations for output in one.outputs if output.name not in excluded] or [Output(None)]
+
+
+def _named(path: Sequence[str], scope: Scope) -> Columns:
+    """Return the files' columns that a name in lower case refers to. The innermost query that has the name decides."""
+    for relations in scope:
+        qualified = [relation for relation in relations if relation.alias == path[0]]
+        is_qualified = bool(qualified) and len(path) > 1
+        found: list[Output] = []
+        for relation in qualified if is_qualified else relations:
+            rest = path[is_qualified:]
+            rest = rest[relation.has_pairs and rest[0] == VALUE :]
+            found += [output for output in relation.outputs if not rest or output.name == rest[0]]
+        if found or qualified:
+            return _all(found if found or is_qualified else qualified[0].outputs)
+    return frozenset()

@@ -1,0 +1,188 @@
+"""A statement on a file is right, or fails before it changes anything and names the option that settles it."""
+
+import re
+from decimal import Decimal
+
+import pytest
+
+import kvql
+
+pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
+
+PRICES = "item,price\na,9\nb,120\nc,closed\n"
+
+
+@pytest.fixture
+def run(load):
+    """Return a function that writes files, and gives the rows of the last of some statements."""
+
+    def run(*statements, **files):
+        for name, text in files.items():
+            (load.folder / name.replace("_", ".")).write_bytes(text.encode())
+        for statement in statements:
+            cursor = load.con.execute(statement)
+        return cursor.fetchall() if cursor.description else None
+
+    return run
+
+
+def refusal(run, *statements, **files):
+    with pytest.raises(kvql.Error) as caught:
+        run(*statements, **files)
+    return caught.value
+
+
+def first_options(error):
+    return re.search(r"WITH \(.*?\)(?=;|$| or | AS )", error.hint)[0]
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT max(price) FROM 'a.csv'",
+        "FROM 'a.csv' WHERE price > 20",
+        "FROM 'a.csv' ORDER BY 2",
+        "SELECT price AS p FROM 'a.csv' ORDER BY p",
+        "SELECT DISTINCT * FROM 'a.csv'",
+        "SELECT rank() OVER (ORDER BY a.PRICE) FROM 'a.csv'",
+        "WITH c(x, y) AS (FROM 'a.csv') SELECT sum(y) FROM (SELECT * FROM c)",
+        "SELECT 1 WHERE 9 IN (SELECT price FROM 'a.csv')",
+        "SELECT price FROM 'a.csv' UNION SELECT 1",
+        "SELECT x.item FROM 'a.csv' x JOIN 'a.csv' y USING (price)",
+        "CREATE TABLE t AS FROM 'a.csv'",
+        "INSERT INTO t SELECT item, to_jsonb(a) FROM 'a.csv'",
+        "EXPORT (FROM 'a.csv') TO 'b.jsonl'",
+        "SUMMARIZE 'a.csv'",
+    ],
+)
+def test_using_an_undecided_column_is_an_error_that_the_hint_settles(run, statement):
+    error = refusal(run, statement, a_csv=PRICES)
+    assert error.reason == "undecided_column" and "'closed' on line 4" in error.message
+    run(statement.replace("'a.csv'", f"'a.csv' {first_options(error)}"))
+
+
+@pytest.mark.parametrize(
+    ("statement", "rows"),
+    [
+        ("SELECT price FROM 'a.csv' ORDER BY item DESC LIMIT 1", [("closed",)]),
+        ("SELECT p FROM (SELECT item, price AS p FROM 'a.csv') WHERE item = 'a'", [("9",)]),
+        ("SELECT count(*) FROM 'a.csv' WHERE price <> 'closed'", [(2,)]),
+        ("SELECT sum(TRY_CAST(price AS integer)) FROM 'a.csv'", [(129,)]),
+        ("SELECT max(t.price) FROM 'a.csv' JOIN (SELECT 'a' AS item, 5 AS price) t USING (item)", [(5,)]),
+    ],
+)
+def test_an_undecided_column_can_be_printed_ignored_or_cast(run, statement, rows):
+    assert run(statement, a_csv=PRICES) == rows
+
+
+def test_one_hint_settles_several_columns(run):
+    query = "SELECT sum(n), min(day) FROM 'a.csv'"
+    error = refusal(run, query, a_csv="n;day\n1.200;01/02/2026\n950;02/01/2026\n")
+    assert run(f"{query} {first_options(error)}") == [(2150, "2026-01-02")]
+
+
+@pytest.mark.parametrize("store", ["IMPORT FROM 'a.csv' INTO t", "INSERT INTO t SELECT * FROM 'a.csv'"])
+def test_a_declared_column_settles_the_type_but_not_the_separator(run, store):
+    assert run("CREATE TABLE t (item text, price text)", store, "SELECT count(*) FROM t", a_csv=PRICES) == [(3,)]
+    for kind in ("numeric", "integer"):
+        run("DROP TABLE t", f"CREATE TABLE t (item text, price {kind})")
+        assert "decimal = ','" in refusal(run, store, a_csv="item;price\na;1.200\nb;950\n").hint
+
+
+def test_a_list_in_one_column_does_not_multiply_another_by_a_thousand(run):
+    error = refusal(run, "SELECT sum(weight) FROM 'a.tsv'", a_tsv="sizes\tweight\n38,40\t1.250\n40,42\t2.125\n")
+    assert run(f"SELECT sum(weight) FROM 'a.tsv' {first_options(error)}") == [(Decimal("3.375"),)]
+
+
+@pytest.mark.parametrize("condition", ["paid = TRUE", "paid", "NOT paid = FALSE", "paid IS TRUE"])
+def test_yes_and_no_are_booleans_where_a_boolean_is_needed(run, condition):
+    assert run(f"FROM 'a.csv' WHERE {condition}", a_csv="item,paid\na,Yes\nb,No\nc,\n") == [("a", "Yes")]
+
+
+def test_the_files_of_a_pattern_are_decided_together(run):
+    files = {"a_csv": "zip;n;day\n01234;1.200,50;01/02/2026\n", "b_csv": "zip;n;day\n10115;1.200;13/01/2026\n"}
+    assert run("SELECT max(zip), sum(n), max(day) FROM '*.csv'", **files) == [
+        ("10115", Decimal("2400.5"), "01/02/2026")
+    ]
+
+
+def test_codes_are_not_matched_with_numbers(run):
+    join = "FROM 'a.csv' JOIN 'b.csv' USING (zip)"
+    assert refusal(run, join, a_csv="zip\n01234\n10115\n", b_csv="zip\n10115\n").sqlstate == "42804"
+    error = refusal(run, "IMPORT FROM 'a.csv' INTO t", "IMPORT FROM 'b.csv' INTO t")
+    assert run(f"IMPORT FROM 'b.csv' INTO t {first_options(error)}", "SELECT count(DISTINCT zip) FROM t") == [(2,)]
+
+
+@pytest.mark.parametrize(
+    "rows",
+    [
+        "a,1\nb,2\nTotal,3",
+        "Total,3\na,1\nb,2",
+        "a,1\nA subtotal,1\nb,2\nB subtotal,2\nGrand total,3",
+        "a,1\nb,2\nAll,3",
+    ],
+)
+def test_a_total_needs_the_option(run, rows):
+    error = refusal(run, "SELECT sum(n) FROM 'a.csv'", a_csv=f"name,n\n{rows}\n")
+    assert "totals = false" in error.hint and "totals = true" in error.hint
+    assert run("SELECT sum(n) FROM 'a.csv' WITH (totals = false)") == [(3,)]
+
+
+@pytest.mark.parametrize("last", ["Dim sum,3", "All purpose cleaner,3", "Total Recall,3", "Total,4"])
+def test_other_rows_are_data(run, last):
+    assert run("SELECT count(*) FROM 'a.csv'", a_csv=f"name,n\nTea,1\nRice,2\n{last}\n") == [(3,)]
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["id,stamp,price\n1,100,0.5,0\n2,101,0.7,0\n", "id,name,note\n1,Ann,x\n2,Lee, Jo,\n", "a,b\n1,2,3,4\n5,6,7,8\n"],
+)
+def test_a_guess_never_shifts_a_column(run, text):
+    assert "but the header has" in refusal(run, "FROM 'a.csv'", a_csv=text).message
+
+
+@pytest.mark.parametrize("store", ["IMPORT FROM 'a.csv' INTO t", "CREATE TABLE t AS FROM 'a.csv'"])
+@pytest.mark.parametrize(
+    "cells",
+    [
+        ("12/3/2025", "1/15/2026"),
+        ("2026-01-05T09:00:00Z", "2026-01-05T09:00:00.5Z"),
+        ("2026-01-05T12:00+05:00", "2026-01-05T09:00Z"),
+    ],
+)
+def test_dates_sort_by_time_in_the_file_and_after_they_are_stored(run, store, cells):
+    text = f"n,day\n2,{cells[1]}\n3,NA\n1,{cells[0]}\n"
+    assert run("SELECT n FROM 'a.csv' ORDER BY day", a_csv=text) == [(1,), (2,), (3,)]
+    assert run(store, "SELECT n FROM t ORDER BY day") == [(1,), (2,), (3,)]
+
+
+def test_a_late_cell_can_contradict_the_order_of_dates(run):
+    text = "day\n" + "13/01/2026\n" * 120_000 + "01/13/2026\n"
+    assert refusal(run, "SELECT max(day) FROM 'a.csv'", a_csv=text).reason == "undecided_column"
+
+
+@pytest.mark.parametrize("name", ["a.csv", "a.jsonl"])
+@pytest.mark.parametrize(
+    "store", ["IMPORT FROM '{}' INTO t", "INSERT INTO t SELECT * FROM '{}'", "INSERT INTO t SELECT day::date FROM '{}'"]
+)
+def test_a_date_column_keeps_the_day_that_was_written(run, name, store):
+    files = {"a_csv": "day\n2026-01-05 23:30:00-05:00\n", "a_jsonl": '{"day": "2026-01-05 23:30:00-05:00"}'}
+    run("CREATE TABLE t (day date)", store.format(name), **files)
+    assert run("SELECT count(*) FROM t WHERE day = DATE '2026-01-05'") == [(1,)]
+
+
+@pytest.mark.parametrize("form", ["csv", "xlsx", "jsonl"])
+def test_the_strings_of_an_export_come_back_unchanged(run, form):
+    run("""PUT a {"day": "1/15/2026", "n": "-", "t": "-12.5"}""", """PUT b {"day": "2026-1-5", "n": "5", "t": "'=1"}""")
+    assert run(f"EXPORT TO 'a.{form}'", f"IMPORT FROM 'a.{form}' INTO t", "FROM t") == run("FROM main")
+
+
+@pytest.mark.parametrize("form", ["csv", "tsv", "xlsx", "jsonl", "parquet"])
+@pytest.mark.parametrize("source", ["s", "(FROM s)"])
+def test_a_table_comes_back_unchanged(load, run, form, source):
+    columns = "(id int PRIMARY KEY, j jsonb, d date, n numeric, t text)"
+    rows = """(1, to_jsonb('12'::text), '1867-11-07', 12345678901234.56, '=1'),
+        (2, to_jsonb('a'::text), '2026-01-05', 0.5, '+1')"""
+    tables = f"CREATE TABLE s {columns}; CREATE TABLE t {columns}"
+    load.con.executescript(f"PRAGMA rules = postgres; {tables}; INSERT INTO s VALUES {rows}")
+    assert run(f"EXPORT {source} TO 'a.{form}'", f"IMPORT FROM 'a.{form}' INTO t", "FROM t") == run("FROM s")
