@@ -299,7 +299,7 @@ class Generator:
     def _import(self):
         names, rows = self._rows()
         clauses = self._random.choice(["KEY ('k' || id)", "KEY id", "KEY id", ""]) if self._table in DOCUMENTS else ""
-        clauses += self._random.choice(["", "", "", " TTL 2h"])
+        clauses += self._random.choice(["", "", "", " TTL 2h"]) + " WITH (ignore_errors = true)"
         if self._chance(0.5):
             file = "rows.csv"
             content = _csv([names]) + _csv([list(map(_cell, row)) for row in rows])

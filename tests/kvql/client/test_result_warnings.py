@@ -15,11 +15,11 @@ import kvql.aio
 PAIRS = 'PUT a {"total": 1}, b {"total": "many"}'
 BAD = "id,n\n1,10\n2,20,late\n3,30\n4,40\n"
 DOUBTFUL = {
-    "SELECT sum(n) FROM 'bad.csv'": "1 row was rejected",
-    "IMPORT FROM 'bad.csv' INTO t KEY id": "1 row was rejected",
-    "CREATE TABLE t AS SELECT * FROM 'bad.csv'": "1 row was rejected",
-    "EXPORT (SELECT * FROM 'bad.csv') TO 'out.csv'": "1 row was rejected",
-    "LET n = (SELECT sum(n) FROM 'bad.csv')": "1 row was rejected",
+    "SELECT sum(n) FROM 'bad.csv' WITH (ignore_errors)": "1 row was rejected",
+    "IMPORT FROM 'bad.csv' INTO t KEY id WITH (ignore_errors)": "1 row was rejected",
+    "CREATE TABLE t AS SELECT * FROM 'bad.csv' WITH (ignore_errors)": "1 row was rejected",
+    "EXPORT (SELECT * FROM 'bad.csv' WITH (ignore_errors)) TO 'out.csv'": "1 row was rejected",
+    "LET n = (SELECT sum(n) FROM 'bad.csv' WITH (ignore_errors))": "1 row was rejected",
     "SELECT key WHERE total > 0": "1 row skipped",
     "LET n = (SELECT count(*) FROM main WHERE total > 0)": "1 row skipped",
     "DELETE FROM main WHERE total > 0": "1 row skipped",
@@ -64,7 +64,7 @@ def test_other_notices_stay_notices(folder: Path) -> None:
 
 
 def test_a_strict_script_does_not_use_a_bad_file(folder: Path) -> None:
-    Path("a.kvql").write_text("CREATE TABLE t AS SELECT * FROM 'bad.csv'; PUT later 1;")
+    Path("a.kvql").write_text("CREATE TABLE t AS SELECT * FROM 'bad.csv' WITH (ignore_errors); PUT later 1;")
     assert main(["run", "a.kvql", "./store", "--strict", "--continue"]) == 3
     assert main(["bad.csv", "--strict", "-c", "COUNT"]) == 3
     with kvql.connect("store") as con:

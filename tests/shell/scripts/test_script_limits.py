@@ -18,7 +18,7 @@ COMMANDS = (
     ["check", "x.kvql"],
     ["fmt", "x.kvql"],
     ["run", "--continue", "x.kvql", ":memory:"],
-    [":memory:", "-c", "IMPORT FROM 'x.kvql'"],
+    [":memory:", "-c", "IMPORT FROM 'x.kvql' WITH (ignore_errors = true)"],
 )
 HUGE = (
     "PUT a (1e999999999)",

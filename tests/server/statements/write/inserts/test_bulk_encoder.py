@@ -63,7 +63,8 @@ def imported(folder, table, file):
     with kvql.connect(":memory:", autocommit=True, files=folder) as con:
         con.execute(table)
         try:
-            cursor = con.execute(f"IMPORT FROM '{file}' INTO t" + " KEY id" * ("PRIMARY" not in table))
+            key = "" if "PRIMARY" in table else "KEY id"
+            cursor = con.execute(f"IMPORT FROM '{file}' INTO t {key} WITH (ignore_errors = true)")
             outcome = cursor.rowcount, repr(cursor.notices)
         except kvql.Error as e:
             outcome = e.sqlstate, e.message
