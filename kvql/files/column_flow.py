@@ -26,6 +26,10 @@ _PASSING: Final = frozenset({
     "to_jsonb",
 })  # fmt: skip
 """The functions whose result contains their arguments unchanged."""
+_CHOOSING: Final = frozenset({
+    "any_value", "array_agg", "first_value", "greatest", "lag", "last_value", "lead", "least", "max", "min",
+})  # fmt: skip
+"""The functions that depend on the meaning of their arguments, but also return some of them."""
 _TEXT_TYPES: Final = ("text", "varchar", "character varying", "string")
 
 
@@ -278,6 +282,9 @@ class ColumnFlow:
             case ast.JsonArray(items) | ast.Array(items) | ast.Row(items):
                 return self._values(items, scope)
             case ast.Call(name, arguments) if name in _PASSING:
+                return self._values(arguments, scope)
+            case ast.Call(name, arguments) if name in _CHOOSING:
+                self._operation(node, scope)
                 return self._values(arguments, scope)
             case ast.Call("nullif", (operand, ast.Literal(str()))):
                 return self._value(operand, scope)

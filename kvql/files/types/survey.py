@@ -469,7 +469,9 @@ class Survey:
         has_fractions = bool((seen.spellings & good) - {Spelling.WHOLE, Spelling.CODE})
         if not has_fractions and not (Spelling.WHOLE in seen.examples and " " in self._code(seen)):
             good.remove(Spelling.CODE)
-        if has_fractions or seen.has_negative:  # otherwise, +49 is probably the start of a phone number
+        is_short = _PLUS in seen.examples and len(seen.examples[_PLUS].cell) <= len("+1000")
+        if has_fractions or seen.has_negative or (is_short and Spelling.WHOLE in seen.examples):
+            # otherwise, +49 is probably the start of a phone number
             good.add(_PLUS)
         return good
 

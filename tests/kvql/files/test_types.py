@@ -27,6 +27,7 @@ def table(cells: str) -> str:
         ("12,50|1.200,5|1.300", [D("12.50"), D("1200.5"), 1300], "is read with a decimal comma"),
         ("1.200|4500", [D("1.200"), 4500], ""),
         ("1.200.300|1.200|15", [1200300, 1200, 15], "is read with a decimal comma"),
+        ("+5|12", [5, 12], ""),
         ("9|-|120", [9, None, 120], "read as NULL"),
         ("TRUE|false|True|NA", [True, False, True, None], "read as NULL"),
         (r"1|NA|NULL|\N|#N/A", [1, None, None, None, None], "4 cells in column c are read as NULL, such as 'NA' on"),

@@ -156,6 +156,11 @@ def test_dates_sort_by_time_in_the_file_and_after_they_are_stored(run, store, ce
     assert run(store, "SELECT n FROM t ORDER BY day") == [(1,), (2,), (3,)]
 
 
+def test_the_latest_date_is_converted_when_it_is_stored(run):
+    store = "CREATE TABLE t AS SELECT max(day) AS day FROM 'a.csv'"
+    assert run(store, "FROM t", a_csv="day\n1/15/2026\n12/3/2025\n") == [("2026-01-15",)]
+
+
 def test_a_late_cell_can_contradict_the_order_of_dates(run):
     text = "day\n" + "13/01/2026\n" * 120_000 + "01/13/2026\n"
     assert refusal(run, "SELECT max(day) FROM 'a.csv'", a_csv=text).reason == "undecided_column"
