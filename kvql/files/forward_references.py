@@ -7,26 +7,30 @@ aside, and written again after the last batch. The result is the same as if the 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from dataclasses import dataclass, replace
+from typing import Any, Generic, TypeVar
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.files.definitions.steps import only
 from kvql.files.description import Description
-from kvql.files.keys import Pairs
-from kvql.files.pages import Reject
+from kvql.files.pages import Origin, Reject
 from kvql.values.json_text import is_object
 
-Attempt = Callable[[Pairs], Error | None]
+Row = TypeVar("Row")
+Attempt = Callable[[Sequence[Row]], Error | None]
 """Writes some rows with one statement, or returns the error."""
 
 
-class _Waiting(NamedTuple):
-    row: Pairs
+@dataclass(frozen=True, slots=True)
+class _Waiting(Generic[Row]):
+    row: Row
+    origin: Origin
+    value: Any
     error: Error
 
 
-class ForwardReferences:
+class ForwardReferences(Generic[Row]):
     """The rows of one import that are waiting for later rows."""
 
     def __init__(self, name: str, table: Description) -> None:
@@ -38,7 +42,7 @@ class ForwardReferences:
             if key.parent.text.lower() == name.lower()
         ]
         """The referencing and the referenced columns of each foreign key to the table itself."""
-        self._waiting: list[_Waiting] = []
+        self._waiting: list[_Waiting[Row]] = []
 
     @property
     def are_possible(self) -> bool:
@@ -47,29 +51,30 @@ class ForwardReferences:
     def may_explain(self, error: Error) -> bool:
         return self.are_possible and error.sqlstate == errors.FOREIGN_KEY_VIOLATION
 
-    def add(self, row: Pairs, error: Error) -> None:
-        self._waiting.append(_Waiting(row, error))
+    def add(self, row: Row, origin: Origin, value: Any, error: Error) -> None:
+        self._waiting.append(_Waiting(row, origin, value, error))
 
-    def settle(self, attempt: Attempt, reject: Reject) -> None:
+    def settle(self, attempt: Attempt[Row], reject: Reject) -> None:
         """Write the rows that are waiting, and reject those whose references are still missing."""
         waiting = self._waiting
-        if not waiting or attempt(_joined(waiting)) is None:
+        if not waiting or attempt([one.row for one in waiting]) is None:
             return
-        count = 0
+        count, is_reversed = 0, False
         while len(waiting) != count:
             count = len(waiting)
             # Most rows refer to later ones, so the first round goes backwards. The direction then alternates.
-            waiting = [_Waiting(row, error) for row, _ in reversed(waiting) if (error := attempt(row)) is not None]
-        waiting.sort(key=lambda one: one.row.before + one.row.rows[0])
+            waiting = [replace(one, error=error) for one in reversed(waiting) if (error := attempt([one.row]))]
+            is_reversed = not is_reversed
+        waiting = waiting[::-1] if is_reversed else waiting
         cyclic = self._in_cycles(waiting)
-        are_written = bool(cyclic) and attempt(_joined([waiting[at] for at in sorted(cyclic)])) is None
-        for at, (row, error) in enumerate(waiting):
+        are_written = bool(cyclic) and attempt([waiting[at].row for at in sorted(cyclic)]) is None
+        for at, one in enumerate(waiting):
             if not (are_written and at in cyclic):
-                reject(row.origin(0), error)
+                reject(one.origin, one.error)
 
-    def _in_cycles(self, waiting: Sequence[_Waiting]) -> set[int]:
+    def _in_cycles(self, waiting: Sequence[_Waiting[Row]]) -> set[int]:
         """Return the indexes of the rows that only wait for each other, and so must be written together."""
-        rows = [row.values[0].load() if is_object(row.values[0]) else {} for row, _ in waiting]
+        rows = [one.value.load() if is_object(one.value) else {} for one in waiting]
 
         def cells(at: int, side: int) -> list[tuple[object, ...]]:
             columns = [reference[side] for reference in self._references]
@@ -82,11 +87,3 @@ class ForwardReferences:
             if not hopeless:
                 return left
             left -= hopeless
-
-
-def _joined(waiting: Sequence[_Waiting]) -> Pairs:
-    """Return the rows as one batch, whose origins are those of the last row."""
-    rows = [one.row for one in waiting]
-    keys = [key for row in rows for key in row.keys or ()]
-    last = rows[-1]
-    return last._replace(keys=keys or None, values=[row.values[0] for row in rows], rows=[last.rows[0]] * len(rows))

@@ -82,6 +82,13 @@ def test_rows_can_refer_to_later_rows(load, clauses, boss):
     assert ids(load) == list(range(ROWS))
 
 
+def test_an_export_can_refill_a_table_that_refers_to_itself(load):
+    load.con.execute(STAFF)
+    load("id,boss\n" + "".join(f"{one},{(one + 9) % ROWS}\n" for one in range(ROWS)), "INTO t")
+    load.con.executescript("EXPORT t TO 't.kvql'; TRUNCATE t; IMPORT FROM 't.kvql' INTO t")
+    assert ids(load) == list(range(ROWS))
+
+
 @pytest.mark.parametrize("seed", range(3))
 def test_only_the_rows_without_a_boss_are_rejected(load, seed):
     rng = random.Random(seed)
