@@ -60,8 +60,8 @@ def _unfrozen(value: date) -> date:
 def text_of(value: Any, shows: Shows = None, with_models: bool = False) -> str:
     """Return a value in printable ASCII. Raise ``NoText``, or ``RecursionError`` if it contains itself.
 
-    pydantic's objects have a text only ``with_models``. Captured models and default arguments must stay without one,
-    or the keys of their functions would change."""
+    pydantic's objects have a text only ``with_models``. Captured models and default arguments only count for a
+    function's identity, so that they don't show in its name."""
     kind = type(value)
     if kind in _BY_REPR:
         return ascii(value)

@@ -179,7 +179,7 @@ class Traits:
 
     def _add_data(self, value: Any) -> None:
         """Add a value to the identity, and not to the name."""
-        if (text := exact_text(value)) is not None:
+        if (text := exact_text(value, with_models=True)) is not None:
             self.data.append(digest(text))
         elif inspect.ismodule(value):
             self.codes.append(value.__name__)
@@ -222,9 +222,9 @@ def _has_current_time(value: object) -> bool:
     return False
 
 
-def exact_text(value: object) -> str | None:
+def exact_text(value: object, *, with_models: bool = False) -> str | None:
     try:
-        return text_of(value, lambda _: True)
+        return text_of(value, lambda _: True, with_models)
     except (NoText, RuntimeError, AttributeError):  # it contains itself, another thread changes it, or it is half made
         return None
 

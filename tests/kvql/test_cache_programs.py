@@ -183,7 +183,7 @@ def test_a_user_needs_rights_only_on_the_cache(roomy):
         con.execute("REVOKE WRITE ON NAMESPACE cache_claims FROM guest")
         with cache_on(roomy, "guest") as other:
             assert other.memoize(name="three")(lambda: len(other))() == 3  # its claim is in the cache itself
-            assert list(other) == ["one()", "three()", "two()"]
+            assert [key.partition("/")[0] for key in other] == ["one()", "three()", "two()"]
 
 
 def test_large_values_pass_through_history_exports_and_copies(tmp_path):

@@ -10,7 +10,7 @@ from typing import Any, Final
 import kvql
 from kvql import errors
 from kvql.errors import Error
-from kvql.values import Json, display, from_python, type_of
+from kvql.values import display, from_python, type_of
 from tools.reference import examples
 from tools.reference.functions import entries as of_subject
 from tools.reference.pages import HEAD, anchor, paragraph, section
@@ -41,11 +41,10 @@ def _result(connection: Any, select: str) -> str:
         if e.sqlstate in (errors.NOT_SUPPORTED, errors.UNKNOWN_FUNCTION):
             return _NOT_YET
         return f"error [{e.sqlstate}](errors.md#{e.sqlstate.lower()})"
+    values = list(map(from_python, values))  # the reference shows stored values, in which a date is its midnight
     if len(values) > 1:
         return ", ".join(_code(display(value)) for value in values)
     [value] = values
-    if isinstance(value, dict | list):
-        value = Json.dump(value)
     kind = "INTERVAL" if isinstance(value, timedelta) else type_of(value).name
     return _code(display(value)) + ("" if value is None else f" {kind}")
 

@@ -1,6 +1,7 @@
 """A cache that fails is a miss, and callers that fail do not hold up the others."""
 
 import asyncio
+import functools
 import itertools
 import os
 import pickle
@@ -39,7 +40,7 @@ def memoized(request):
         if request.param == "blocking":
             return cache.memoize(**options)(page)
         function = cache.memoize(**options)(page_of_task)
-        return lambda number: asyncio.run(function(number))
+        return functools.update_wrapper(lambda number: asyncio.run(function(number)), function)
 
     return make
 
@@ -104,16 +105,17 @@ def test_a_result_that_cannot_be_decoded_is_replaced(memoized):
 @pytest.mark.long
 def test_a_damaged_layer_is_a_miss_and_stays(tmp_path):
     with kvql.Cache(tmp_path) as cache:
-        cache.update({f"f({number})": page(number) for number in range(600)})
+        key_of = cache.memoize(name="f")(page).cache_key
+        cache.update({str(key_of(number)): page(number) for number in range(600)})
     [layer] = [path for path in tmp_path.glob("layer-*") if page(77).encode() in path.read_bytes()]
     damaged = layer.read_bytes().replace(page(77).encode(), page(78).encode())
     layer.write_bytes(damaged)
     with kvql.Cache(tmp_path) as cache:
-        with pytest.raises(kvql.InternalError, match="damaged"):
-            cache["f(77)"]
         function = cache.memoize(name="f")(page)
+        with pytest.raises(kvql.InternalError, match="damaged"):
+            cache[function.cache_key(77)]
         with pytest.warns(kvql.CacheWarning, match="damaged") as caught:
-            assert [function(77), function(77), function(900)] == [page(77), page(77), cache["f(900)"]]
+            assert [function(77), function(77), function(900)] == [page(77), page(77), cache[function.cache_key(900)]]
         assert len(caught) == 1
     assert layer.read_bytes() == damaged
 
@@ -149,17 +151,19 @@ def test_a_closed_cache_is_an_error(cache, memoized):
 
 def test_a_caller_waits_for_two_holders(cache, memoized, monkeypatch):
     holders = iter("aaabbc")
-    assert cache._claims.try_take(Claim.on("f(1)"))
+    function = memoized(cache, name="f")
+    assert cache._claims.try_take(Claim.on(function.cache_key(1)))
     monkeypatch.setattr(cache._claims, "holder", lambda _: next(holders))
-    assert memoized(cache, name="f")(1) == page(1)
+    assert function(1) == page(1)
     assert not list(holders)
 
 
 def test_a_long_wait_warns_and_can_be_limited(cache, memoized, monkeypatch):
     monkeypatch.setattr("kvql.cache.waiting.WARN_S", 0)
-    assert cache._claims.try_take(Claim.on("f(1)"))
+    function = memoized(cache, name="f", wait=0.05)
+    assert cache._claims.try_take(Claim.on(function.cache_key(1)))
     with pytest.warns(kvql.CacheWarning, match="has waited") as caught:
-        assert memoized(cache, name="f", wait=0.05)(1) == page(1)
+        assert function(1) == page(1)
     assert len(caught) == 1
 
 
@@ -194,8 +198,8 @@ def test_a_quick_function_writes_its_claim_only_if_it_lasts(tmp_path, monkeypatc
         function = cache.memoize(name="f")(page)
         revisions = [function(number) and cache.revision for number in range(12)]
         assert [revisions[2] - revisions[1], revisions[11] - revisions[10]] == [3, 1]
-        assert not cache._claims.try_take(Claim.on("f(11)", is_quick=True))
-        claim, second = [Claim.on("f(12)", is_quick=True) for _ in range(2)]
+        assert not cache._claims.try_take(Claim.on(function.cache_key(11), is_quick=True))
+        claim, second = [Claim.on(function.cache_key(12), is_quick=True) for _ in range(2)]
         assert cache._claims.try_take(claim) and not other._claims.try_take(second)
         assert (other._claims.holder(second), cache._rows("SELECT value FROM cache_claims")) == (claim.token, [])
         cache._claims._renew([claim])

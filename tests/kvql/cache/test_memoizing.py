@@ -106,9 +106,8 @@ def test_pickle_keeps_results_that_are_not_plain_data():
     circle.append(circle)
     results = [circle, object(), Decimal(2**70), float("nan")]
     with kvql.Cache(":memory:", encoder=pickle.dumps, decoder=pickle.loads) as cache:
-        function = cache.memoize()(lambda at: results[at])
-        with pytest.warns(kvql.CacheWarning, match="memoize cannot tell"):
-            assert [type(function(at % 4)) for at in range(8)] == list(map(type, results * 2))
+        function = cache.memoize(key=lambda at: at)(lambda at: results[at])
+        assert [type(function(at % 4)) for at in range(8)] == list(map(type, results * 2))
         assert cache.stats()["hits"] == 4
 
 

@@ -40,16 +40,15 @@ def test_models_are_arguments():
         assert not any("secret1" in key or "u:secret" in key for key in cache)
 
 
-def test_models_that_are_captured_or_defaults_keep_their_keys():
-    def key_with(settings):
+def test_a_captured_model_is_plain_data(tmp_path):
+    def result_with(settings):
         def search(text, query=Query(text="a")):  # noqa: B008 - the default is the point
             return settings.n
 
-        with kvql.Cache(":memory:") as cache:
-            return cache.memoize()(search).cache_key("a")
+        with kvql.Cache(tmp_path) as cache, warnings.catch_warnings(action="ignore", category=kvql.ResultWarning):
+            return cache.memoize()(search)("a"), cache.stats()["hits"]
 
-    assert key_with(Settings(n=1)) == key_with(Settings(n=2))
-    assert key_with(Settings()).endswith("search('a', default)")
+    assert [result_with(Settings(n=n)) for n in (1, 2, 1)] == [(1, 0), (2, 0), (1, 1)]
 
 
 def limited_by_state(function, now):
@@ -104,13 +103,12 @@ def test_a_change_of_only_the_captured_data_warns(tmp_path, limited):
 
 
 @pytest.mark.parametrize("limited", [limited_by_state, limited_by_constant])
-def test_a_name_ends_the_warnings_about_a_clock(tmp_path, limited):
-    def warnings_with(now):
-        with kvql.Cache(tmp_path) as cache, warnings.catch_warnings(record=True) as caught:
-            warnings.simplefilter("always")
+def test_a_name_ignores_a_clock(tmp_path, limited):
+    def hits_with(now):
+        with kvql.Cache(tmp_path) as cache:
             cache.memoize(name="price")(limited(price, now))("tea")
-        return caught
+            return cache.stats()["hits"]
 
-    assert not warnings_with(int(time.time()) + 0.12345)
-    assert not warnings_with(int(time.time()) + 0.54321)
-    assert warnings_with(1.5)  # other data may change the results
+    assert not hits_with(int(time.time()) + 0.12345)
+    assert hits_with(int(time.time()) + 0.54321)
+    assert not hits_with(1.5)  # other data may change the results

@@ -71,17 +71,21 @@ def test_a_frame_comes_back(engine: sa.Engine, method: str | None) -> None:
 
 
 @pytest.mark.parametrize("other", ["value", "n"])
-def test_the_column_key_of_a_frame_is_the_key(engine: sa.Engine, other: str) -> None:
-    frame = pandas.DataFrame({"key": ["ann@example.com", "bob"], other: [1, 2]})
+def test_the_column_key_of_a_frame_is_an_ordinary_column(engine: sa.Engine, other: str) -> None:
+    frame = pandas.DataFrame({"key": ["bob", "bob"], other: [1, 2]})
     frame.to_sql("people", engine, index=False)
     assert_frame_equal(pandas.read_sql("people", engine), frame)
-    with engine.connect() as con:
-        assert con.exec_driver_sql("SHOW KEYS FROM people").scalars().all() == ["ann@example.com", "bob"]
+
+
+def insert_after_a_unique_index(table: Any, con: sa.Connection, names: list[str], rows: Any) -> None:
+    con.exec_driver_sql("CREATE UNIQUE INDEX ON twice (key)")
+    con.execute(table.table.insert(), [dict(zip(names, row, strict=True)) for row in rows])
 
 
 def test_a_frame_that_fails_reports_the_cause_and_writes_nothing(engine: sa.Engine) -> None:
-    with pytest.raises((sa.exc.IntegrityError, pandas.errors.DatabaseError), match="key already exists"):
-        pandas.DataFrame({"key": ["a", "a"], "n": [1, 2]}).to_sql("twice", engine)
+    with pytest.raises((sa.exc.IntegrityError, pandas.errors.DatabaseError), match="23505"):
+        frame = pandas.DataFrame({"key": ["a", "a"], "n": [1, 2]})
+        frame.to_sql("twice", engine, method=insert_after_a_unique_index)
     assert not sa.inspect(engine).has_table("twice")
 
 
@@ -167,13 +171,14 @@ def test_reflection(engine: sa.Engine, fruit: sa.Table) -> None:
             ("more", "JSON", True, False),
         ]
         indexes = {(index.name, *index.columns.keys(), bool(index.unique)) for index in table.indexes}
-        assert indexes == {("fruit_name_key", "name", True), ("ix_fruit_price", "price", False)}
-        (key,) = con.execute(table.insert().values(name="fig")).inserted_primary_key
+        assert indexes == {("dear", "name", False), ("ix_fruit_price", "price", False)}
+        assert [one["column_names"] for one in sa.inspect(con).get_unique_constraints("fruit")] == [["name"]]
+        (key,) = con.execute(table.insert().values(key="f.1", name="fig")).inserted_primary_key
         assert con.scalar(sa.select(table.c.price).where(table.c.key == key)) == 1
         assert con.execute(found.tables["docs"].select()).all() == [("a", {"n": 1})]
         for index in table.indexes:
             index.drop(con)
-        assert sa.inspect(con).get_indexes("fruit") == []
+        assert [one for one in sa.inspect(con).get_indexes("fruit") if not one.get("duplicates_constraint")] == []
 
 
 def test_a_mapped_class(engine: sa.Engine) -> None:

@@ -18,7 +18,7 @@ def con():
 
 @pytest.mark.parametrize("template", ["format", "'%Y-%m-%d'"])
 @pytest.mark.parametrize(
-    ("call", "meant"), [("to_timestamp(text", DAY), ("to_date(text", DAY), ("to_char(time", "2012-03-04")]
+    ("call", "meant"), [("to_timestamp(text", DAY), ("to_date(text", DAY.date()), ("to_char(time", "2012-03-04")]
 )
 def test_specifiers_in_a_template(con, call, template, meant):
     with pytest.raises(kvql.DataError, match="%Y") as raised:

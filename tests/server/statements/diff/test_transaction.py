@@ -110,9 +110,8 @@ def commit_and_compare(con):
     """Commit, and return the verbose rows that the transaction has shown."""
     before = con.execute("SELECT max(revision) FROM (SHOW HISTORY LIMIT 1)").fetchone()[0]
     shown = [diff(con, "TRANSACTION"), diff(con, "VERBOSE TRANSACTION")]
-    con.execute("COMMIT")
-    last = con.last_revision
-    if last <= before:
+    last = con.execute("COMMIT").revision
+    if last is None or last <= before:
         assert shown == [([], [])] * 2
     else:
         assert shown == [diff(con, f"REVISION {last}"), diff(con, f"VERBOSE REVISION {last}")]

@@ -141,7 +141,7 @@ def test_the_last_revision_is_the_newest_commit(server_of: Callable[[str], Serve
         con.execute("INSERT INTO shop SELECT 'k' || n, n FROM generate_series(1, 600) n")
         check("INSERT INTO shop SELECT ? || n, n FROM generate_series(?, ?) AS n")
         con.execute("DELETE FROM shop WHERE key < 'k3' BATCHES OF 111")
-        con.executescript("DELETE FROM shop WHERE false; BEGIN; COUNT; COMMIT; BEGIN; PUT a 1; ROLLBACK")
+        con.executescript("BEGIN; COUNT; COMMIT; BEGIN; PUT a 1; ROLLBACK")
         check("DELETE FROM shop WHERE key < ? BATCHES OF ?")
         con.executescript("BEGIN; TRUNCATE shop; PUT a 1; COMMIT")
         check("TRUNCATE shop; PUT ? ?")
