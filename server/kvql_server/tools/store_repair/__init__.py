@@ -1,7 +1,7 @@
 """Repair a damaged store, for ``kvql-server verify --repair``.
 
 Start with ``repair_plan``, which makes the repairs for which there is only one safe way. ``rebuild_manifest`` writes a
-new MANIFEST, the list of the store's files.
+new MANIFEST, the list of the store's files. ``mend_layers`` corrects the header or directory of a layer.
 
 Damaged blocks of pairs are only removed with ``--discard-damaged``, which ``discard_damaged`` implements:
 

@@ -1,5 +1,5 @@
 """Repair a store if there is only one safe way: cut off a damaged log, write a missing MANIFEST (the list of files)
-again, rebuild the hash tables of a layer, drop damaged history, or remove the files of an interrupted change.
+again, mend a layer or rebuild its hash tables, drop damaged history, or remove the files of an interrupted change.
 Damaged blocks of pairs are only discarded on request (see ``discard_damaged``).
 
 :func:`plan` changes nothing, so that users can read the plan and confirm it. :func:`carry_out` makes the changes. Each
@@ -29,7 +29,7 @@ from kvql_server.engines.hashtable.lsm.levels import slices_of
 from kvql_server.engines.hashtable.lsm.stack import Stack
 from kvql_server.request.idempotency import OUTCOME
 from kvql_server.tools.store_copy.file_copy import copy_file
-from kvql_server.tools.store_repair import discard_report, salvage_history
+from kvql_server.tools.store_repair import discard_report, mend_layers, salvage_history
 from kvql_server.tools.store_repair.discard_damaged import Discard, log_empty_commit, write_files
 from kvql_server.tools.store_repair.placeholder_layers import NoStandIn, WithStandIns, make_stand_ins
 from kvql_server.tools.store_repair.rebuild_manifest import rebuilt
@@ -64,6 +64,8 @@ class Plan:
     """The names of the files to remove from the store."""
     layers: list[str] = field(default_factory=list)
     """The names of the layers to write again from their blocks."""
+    mended: dict[str, mend_layers.Mended] = field(default_factory=dict)
+    """The layers whose header or directory is corrected in place, before all other changes."""
     discard: Discard | None = None
     """The damaged blocks to discard after all other changes."""
     reservation: bytes = b""
@@ -75,7 +77,7 @@ class Plan:
     @property
     def copied(self) -> list[str]:
         """Return the names of the files that the repair changes, but does not remove."""
-        names = [*(segment.file for segment in self.headers), *(name for name, _ in self.cuts)]
+        names = [*(segment.file for segment in self.headers), *(name for name, _ in self.cuts), *self.mended]
         if self.discard is not None:
             names += self.discard.layers
         return sorted({*names, *([manifest.NAME] if self.rewrite else [])})
@@ -95,6 +97,20 @@ def plan(files: Reader, done: Examination, *, discards: bool = False) -> Plan:
         raise Unrepairable(
             f"{done.folder} was written by a newer release, or its headers are damaged; use the newer release"
         )
+    if done.manifest is None or done.layers is None:
+        return _plan(files, done, discards=discards)
+    mended = mend_layers.mend(files, done.folder, done.manifest, done.layers.unopened)
+    if mended:
+        files = WithStandIns(files, {name: one.layer for name, one in mended.items()})
+        done = examine(files, done.folder)
+    made = _plan(files, done, discards=discards)
+    made.mended = mended
+    made.said[:0] = [f"{name}: its header or directory will be corrected, without losing any data" for name in mended]
+    return made
+
+
+def _plan(files: Reader, done: Examination, *, discards: bool) -> Plan:
+    """Plan the repair of all damage that ``mend_layers`` can't correct."""
     stand_ins = _stand_ins(files, done, discards=discards)
     if stand_ins:
         files = WithStandIns(files, stand_ins)
@@ -400,6 +416,8 @@ def carry_out(files: Files, made: Plan) -> list[str]:
     if made.reservation:
         manifest.write_whole(files, os.path.join(folder, made.manifest.segments[-1].file), made.reservation)
         files.sync_folder(folder)
+    for name, mended in made.mended.items():
+        mend_layers.write(files, os.path.join(folder, name), mended)
     if made.layers:
         layers = check_layers.rebuild(files, folder, made.manifest, made.layers, {})
         unneeded = {one.file for one in made.manifest.layers if one not in layers}

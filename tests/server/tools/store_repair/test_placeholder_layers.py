@@ -31,14 +31,14 @@ from tests.server.tools.store_repair.test_discard_damaged import KEYS, discarded
 pytestmark = pytest.mark.long
 
 DAMAGES = {
-    "bit": lambda data: data[:-30] + bytes([data[-30] ^ 1]) + data[-29:],
+    "byte": lambda data: data[:-30] + bytes([data[-30] ^ 255]) + data[-29:],  # a single bit would be corrected
     "sector": lambda data: data[:-512].ljust(len(data), b"\0"),
     "truncated": lambda data: data[: len(data) // 2],
     "header": lambda data: bytes(32) + data[32:],
 }
 
 
-def damage(folder, layer, kind="bit"):
+def damage(folder, layer, kind="byte"):
     path = folder / layer.name
     path.write_bytes(DAMAGES[kind](path.read_bytes()))
 
@@ -97,7 +97,7 @@ def test_a_random_directory_costs_only_the_namespaces_in_its_layer(tmp_path, mon
 
         assert "is intact" not in done.output
         if done.exit_code:
-            is_unclear = len(chosen) > 1 or not held_by(chosen[0]) or (without_history and kind != "bit")
+            is_unclear = len(chosen) > 1 or not held_by(chosen[0]) or (without_history and kind != "byte")
             assert is_unclear and "restore it from a backup" in done.output, done.output
             assert files_of(folder) == before
             continue
@@ -186,7 +186,7 @@ def test_the_other_namespaces_keep_their_rows_indexes_and_history(shop, tmp_path
 def test_nothing_is_lost_after_a_vacuum_if_the_blocks_are_intact(shop, tmp_path):
     with kvql.connect(shop, autocommit=True) as con:
         con.execute("VACUUM")
-    for layer, kind in itertools.product(stack_of(shop).layers, ["bit", "header"]):
+    for layer, kind in itertools.product(stack_of(shop).layers, ["byte", "header"]):
         folder = shutil.copytree(shop, tmp_path / f"{layer.name}-{kind}")
         damage(folder, layer, kind)
         assert "will lose" not in discarded(folder)
