@@ -126,7 +126,7 @@ class Counter(Node):
 class RestoreRevision(Node):
     """The statement RESTORE REVISION, which undoes the commit ``first``, or those from ``first`` to ``last``.
     Without ``first``, it undoes all commits that satisfy ``where``. ``on_conflict`` is ``NOTHING``, ``UPDATE``,
-    ``KEEP LATER``, ``MERGE`` or None."""
+    ``KEEP LATER``, ``MERGE`` or None. ``force`` stands for WITH (FORCE)."""
 
     first: Operand | None = None
     last: Operand | None = None
@@ -134,6 +134,7 @@ class RestoreRevision(Node):
     comment: Operand | None = None
     where: Expression | None = None
     counters: tuple[Counter, ...] = ()
+    force: bool = False
 
 
 @node

@@ -261,6 +261,8 @@ def _undo(node: ast.RestoreRevision) -> str:
         text += f" ON CONFLICT {node.on_conflict}"
     elif node.on_conflict:
         text += f" ON CONFLICT DO {node.on_conflict}"
+    if node.force:
+        text += " WITH (FORCE)"
     return text + _comment(node.comment)
 
 

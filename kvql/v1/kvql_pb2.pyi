@@ -3079,12 +3079,15 @@ class RestoreRevisionCommand(_message.Message):
     WHERE_FIELD_NUMBER: _builtins.int
     COUNTERS_FIELD_NUMBER: _builtins.int
     WHOLE_HISTORY_FIELD_NUMBER: _builtins.int
+    FORCE_FIELD_NUMBER: _builtins.int
     first: _builtins.int
     last: _builtins.int
     """The last commit to undo. The default is `first`."""
     on_conflict: Global___RestoreRevisionCommand.OnConflict.ValueType
     whole_history: _builtins.bool
     """In place of `first` and `last`: search the whole history for the commits that satisfy `where`."""
+    force: _builtins.bool
+    """Run an undo that would be refused as harmful, such as one that covers only part of a bulk call."""
     @_builtins.property
     def where(self) -> Global___Expression:
         """Undo only the commits that satisfy this condition, which is that of ShowHistoryCommand."""
@@ -3102,10 +3105,11 @@ class RestoreRevisionCommand(_message.Message):
         where: Global___Expression | None = ...,
         counters: _abc.Iterable[Global___RestoreRevisionCommand.Counter] | None = ...,
         whole_history: _builtins.bool = ...,
+        force: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_last", b"_last", "last", b"last", "where", b"where"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last", b"_last", "counters", b"counters", "first", b"first", "last", b"last", "on_conflict", b"on_conflict", "where", b"where", "whole_history", b"whole_history"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last", b"_last", "counters", b"counters", "first", b"first", "force", b"force", "last", b"last", "on_conflict", b"on_conflict", "where", b"where", "whole_history", b"whole_history"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__last: _TypeAlias = _typing.Literal["last"]  # noqa: Y015
     _WhichOneofArgType__last: _TypeAlias = _typing.Literal["_last", b"_last"]  # noqa: Y015

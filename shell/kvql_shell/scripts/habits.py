@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from kvql.parser import Parsed
 
 _PREVIEW: Final = "DRY RUN "
+_UNDO_REFUSALS: Final = (Reason.UNDO_CONFLICT, Reason.PARTIAL_CALL, Reason.LAST_COPY, Reason.REVERTED_TWICE)
 _READS: Final = (
     ast.Query | ast.ShowHistory | ast.ShowStatus | ast.ShowSettings | ast.ShowSessions | ast.ShowUsers | ast.ShowRoles
 )
@@ -100,7 +101,7 @@ class Habits:
 
     def note_error(self, client: Client, error: Error, source: str) -> None:
         """Offer the statement that an error's hint proposes. Improve both by looking at the store."""
-        is_statement = error.sqlstate == errors.SYNTAX or error.reason == Reason.UNDO_CONFLICT
+        is_statement = error.sqlstate == errors.SYNTAX or error.reason in _UNDO_REFUSALS
         is_statement = is_statement or bool(error.facts.get("has_final_hint"))
         proposed = error.facts.get("suggestion") if is_statement or error.facts.get("is_translated") else None
         is_translated = bool(proposed and error.facts.get("is_translated"))

@@ -20,6 +20,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Compacted, Summar
 from kvql_server.model.validation import is_head
 from kvql_server.statements.diff.revisions import CatalogChanges
 from kvql_server.statements.show_history.history_visibility import Sight, Table
+from kvql_server.statements.show_history.named_keys import NamedKeys
 
 STEPS_MAX = 100_000
 """Limits the time and memory of the search. A commit, a changed field and 1,000 bytes of a value are one step each."""
@@ -76,7 +77,15 @@ class _Replaced:
 class ReversalSearch:
     """Searches the commits after ``before`` and up to ``last``, or only those among them that are ``chosen``."""
 
-    def __init__(self, sight: Sight, before: int, last: int, chosen: Collection[int] | None = None) -> None:
+    def __init__(
+        self,
+        sight: Sight,
+        before: int,
+        last: int,
+        chosen: Collection[int] | None = None,
+        named_keys: NamedKeys | None = None,
+    ) -> None:
+        self._named_keys = named_keys
         self._sight = sight
         self._work = sight.call.work
         self._before = before
@@ -152,6 +161,8 @@ class ReversalSearch:
                     for change in page:
                         key = change.key if storage == table.storage else change.key.partition(SEPARATOR)[0]
                         if table.reach is not None and table.reach.hides(key):
+                            continue
+                        if self._named_keys is not None and not self._named_keys.includes(table.name, key):
                             continue
                         if earlier := pairs[storage, change.key].add(revision, await self._steps_of(change)):
                             return _Reversal(table.name, earlier, revision)

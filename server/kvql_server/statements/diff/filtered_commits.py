@@ -32,6 +32,7 @@ from kvql_server.statements.diff.definitions import Redefinition
 from kvql_server.statements.diff.pairs import Candidate, States, candidates
 from kvql_server.statements.diff.revisions import CatalogChanges, Run, check_numbers, has_same_columns, states_of
 from kvql_server.statements.show_history.history_visibility import Sight, Table
+from kvql_server.statements.show_history.named_keys import NamedKeys
 from kvql_server.statements.undoing.driver.selection import Selection
 from kvql_server.transaction import Transaction
 
@@ -155,6 +156,8 @@ class ChosenCommits:
         """The changes of the catalog in each commit between the chosen ones, and in these, oldest first."""
         self._runs: list[tuple[Table, list[Run]]] = []
         self.redefinitions: list[Redefinition] = []
+        self.named_keys: NamedKeys | None = None
+        """If the condition names keys, only these are shown."""
 
     async def prepare(self, asking: Transaction) -> list[Notice]:
         """Choose the commits and find their runs. ``asking`` is the user's transaction, which gives ``now()``."""
@@ -168,6 +171,7 @@ class ChosenCommits:
         selection = Selection(self._call, first, last, self._sight.subject)
         await selection.read(asking, command.where)
         self._chosen = selection.chosen
+        self.named_keys = selection.named_keys
         if not self._chosen:
             notice = Notice("no commit matches the condition", "SHOW HISTORY VERBOSE lists the commits")
             return [
@@ -182,7 +186,8 @@ class ChosenCommits:
         await self._read_definitions()
         erased_changes = 0
         for table in sorted(self._sight.tables.values(), key=lambda one: (one.name, one.since)):
-            if table.since < last and table.record.view is None:
+            is_named = self.named_keys is None or table.name in self.named_keys.by_table
+            if is_named and table.since < last and table.record.view is None:
                 erased_changes += await self._add_table(table, max(before, table.since), last)
         notices = [erased.skipped(erased_changes)] if erased_changes else []
         notices += selection.of_condition
@@ -200,7 +205,7 @@ class ChosenCommits:
 
     def reversals(self) -> ReversalSearch:
         before = min(self._chosen, default=1) - 1
-        return ReversalSearch(self._sight, before, max(self._chosen, default=0), self._chosen)
+        return ReversalSearch(self._sight, before, max(self._chosen, default=0), self._chosen, self.named_keys)
 
     async def _commits(self, storage: str, before: int, last: int) -> list[Summary]:
         found: list[Summary] = []
@@ -236,8 +241,9 @@ class ChosenCommits:
     async def _read_definitions(self) -> None:
         latest: dict[Hashable, int] = {}
         found: list[Redefinition] = []
+        shown = self._chosen if self.named_keys is None else self._chosen - self.named_keys.other_definitions.keys()
         for revision, catalog in self._catalogs.items():
-            for one in await catalog.redefinitions() if revision in self._chosen else ():
+            for one in await catalog.redefinitions() if revision in shown else ():
                 at = latest.get(one.identity)
                 if at is not None and found[at].new == one.old:
                     found[at] = one._replace(old=found[at].old)

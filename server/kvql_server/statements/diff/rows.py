@@ -30,6 +30,7 @@ from kvql_server.statements.diff.definitions import Redefinition
 from kvql_server.statements.diff.filtered_commits import Interleaved, PairChange, joined
 from kvql_server.statements.diff.pairs import States, candidates, value_in
 from kvql_server.statements.diff.unlisted_members import Side, UnlistedMembers
+from kvql_server.statements.show_history.named_keys import NamedKeys
 
 Compared = Callable[[ExitStack], Iterable[States | Interleaved]]
 """Opens the states of each namespace in turn. The stack closes those that are open when reading stops."""
@@ -55,6 +56,7 @@ class DiffRows:
         notices: list[Notice],
         closing: ExitStack,
         reversals: ReversalSearch | None,
+        named_keys: NamedKeys | None,
     ) -> None:
         self._call = call
         self._command = command
@@ -64,6 +66,7 @@ class DiffRows:
         self._closing = closing
         self._hides_expiry = False
         self._reversals = reversals
+        self._named_keys = named_keys
         self._differing = Counter[str]()
         """The number of pairs with differences in each table."""
         self._unlisted = UnlistedMembers()
@@ -137,6 +140,9 @@ class DiffRows:
             else:
                 self._hides_expiry = True
 
+    def _is_named(self, namespace: str, key: str) -> bool:
+        return self._named_keys is None or self._named_keys.includes(namespace, key)
+
     async def _of_states(self, states: States, memory: Memory) -> AsyncIterator[tuple[str, Iterable[Difference], bool]]:
         """Yield each key with its differences, and with whether reading them may take long."""
         path, matches = keys_of(self._command)
@@ -145,7 +151,7 @@ class DiffRows:
         async for page in candidates(states, path, self._call.work, memory):
             for key, old, new in page:
                 await self._call.work.turn()
-                if matches is None or matches(key):
+                if (matches is None or matches(key)) and self._is_named(states.namespace, key):
                     self._note_collections(key, value_in(old), value_in(new), sides)
                     found, is_long = await self._compare(lambda: states, key, value_in(old), value_in(new), of_pair)
                     yield key, _with_expiry(found, old, new) if states.has_expiry else found, is_long
@@ -158,6 +164,8 @@ class DiffRows:
         changes = await table.changes(memory)
         of_pair = memory.part()
         for key in sorted(changes):
+            if not self._is_named(table.namespace, key):
+                continue
             steps = [await self._of_change(table, key, change, of_pair) for change in changes.pop(key)]
             is_long = len(steps) > 1 or steps[0][1]
             yield key, joined([*found] for found, _ in steps) if len(steps) > 1 else steps[0][0], is_long

@@ -29,6 +29,7 @@ from kvql_server.statements.diff.rows import Compared, DiffRows
 from kvql_server.statements.diff.uncommitted import Uncommitted
 from kvql_server.statements.read.history_columns import OF_DIFF
 from kvql_server.statements.show_history.history_visibility import Sight
+from kvql_server.statements.show_history.named_keys import NamedKeys
 from kvql_server.transaction import Transaction
 
 
@@ -41,6 +42,7 @@ class _Found(NamedTuple):
     reader: Transaction
     used: Sequence[tuple[str, Namespace]]
     reversals: ReversalSearch | None = None
+    named_keys: NamedKeys | None = None
 
 
 async def show(transaction: Transaction, call: Call) -> Result:
@@ -61,7 +63,9 @@ async def open_report(transaction: Transaction, call: Call, command: pb.ShowDiff
         columns = ("key", "value", "key.expires_at") if command.verbose else ("key", "value")
         transaction.will_read(columns, found.notices)
         kept = closing.pop_all()
-    rows = DiffRows(call, command, found.redefinitions, found.compared, found.notices, kept, found.reversals)
+    rows = DiffRows(
+        call, command, found.redefinitions, found.compared, found.notices, kept, found.reversals, found.named_keys
+    )
     return Report(rows.pages, found.notices, check, kept)
 
 
@@ -94,7 +98,10 @@ async def _of_commits(transaction: Transaction, call: Call, command: pb.ShowDiff
     if command.HasField("where"):
         chosen = ChosenCommits(newest, sight, command)
         notices = await chosen.prepare(transaction)
-        return _Found(chosen.redefinitions, chosen.states, notices, newest, sight.existing, chosen.reversals())
+        reversals = chosen.reversals()
+        return _Found(
+            chosen.redefinitions, chosen.states, notices, newest, sight.existing, reversals, chosen.named_keys
+        )
     last = command.last if command.HasField("last") else command.first
     commits = Commits(newest, sight, command.first, last)
     notices = await commits.prepare()

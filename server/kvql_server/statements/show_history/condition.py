@@ -7,7 +7,7 @@ them must satisfy it. A commit without keys has one row, in which these columns 
 from __future__ import annotations
 
 import sys
-from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from itertools import compress
@@ -148,23 +148,34 @@ class Condition:
 
     async def chosen(self, commits: list[Commit]) -> list[Commit]:
         if self.keys is not None:
-            return [commit for commit in commits if await self._holds_for_a_key(commit, self.keys)]
+            return [commit for commit in commits if await self._holds_for_a_key(commit)]
         entries = [Entry(Json.dump(_row(one, self._totals)), one.revision, one.meta) for one in commits]
         return list(compress(commits, await self._tested(Page([""] * len(commits), entries))))
 
-    async def _holds_for_a_key(self, commit: Commit, keys: Keys) -> bool:
-        row = Json.dump(_row(commit, self._totals))
+    async def _holds_for_a_key(self, commit: Commit) -> bool:
         has_keys = False
         try:
-            async for changed in keys.changed_by(commit):
+            async for matching in self.matching_keys(commit):
                 has_keys = True
-                entries = [Entry(_with_key(row, one), commit.revision, commit.meta) for one in changed]
-                if any(await self._tested(Page([one.key for one in changed], entries))):
+                if matching:
                     return True
         except Compacted:  # the commit has just left the history
             return False
-        if has_keys or not keys.are_all:
+        return not has_keys and await self.holds_without_key(commit)
+
+    async def matching_keys(self, commit: Commit) -> AsyncIterator[list[Changed]]:
+        """Yield the changed keys of a commit that satisfy the condition, in pages that may be empty."""
+        assert self.keys is not None
+        row = Json.dump(_row(commit, self._totals))
+        async for changed in self.keys.changed_by(commit):
+            entries = [Entry(_with_key(row, one), commit.revision, commit.meta) for one in changed]
+            yield list(compress(changed, await self._tested(Page([one.key for one in changed], entries))))
+
+    async def holds_without_key(self, commit: Commit) -> bool:
+        """Return whether the condition is true for the changes of a commit that have no key, such as definitions."""
+        if self.keys is not None and not self.keys.are_all:
             return False
+        row = Json.dump(_row(commit, self._totals))
         return any(await self._tested(Page([""], [Entry(row, commit.revision, commit.meta)])))
 
     async def _tested(self, page: Page) -> list[bool]:

@@ -25,6 +25,7 @@ _KEYS_ONE_BY_ONE: Final = 16
 class Changed(NamedTuple):
     """A key that a commit has changed, and the columns of its primary key if the condition can use them."""
 
+    table: str
     key: str
     columns: Json | None
 
@@ -99,7 +100,7 @@ class Keys:
         left = _STATES_MAX
         for table in filter(self._is_asked, sight.tables.values()):
             for start, end in self._ranges():
-                last = Changed("", None)
+                last = Changed("", "", None)
                 async for page in sight.snapshot.history(table.storage, start, end):
                     await sight.call.work.turn()
                     left -= len(page)
@@ -130,5 +131,5 @@ class Keys:
     def _changed(self, table: Table, key: str, entry: Any) -> Changed:
         primary_key = self._primary_key
         if primary_key is None or primary_key.storage != table.storage:
-            return Changed(key, None)
-        return Changed(key, primary_key.of_row(entry))
+            return Changed(table.name, key, None)
+        return Changed(table.name, key, primary_key.of_row(entry))

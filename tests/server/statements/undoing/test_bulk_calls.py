@@ -1,7 +1,6 @@
-"""An undo that covers only part of a bulk call says so, and its hint undoes exactly that call."""
+"""An undo that covers only part of a bulk call is refused, and its hint undoes exactly that call."""
 
 import asyncio
-import warnings
 
 import pytest
 
@@ -43,9 +42,15 @@ def state(con):
 
 
 def partial_calls(con, statement):
-    """Run an undo, and return the hints of its notices about bulk calls."""
-    with warnings.catch_warnings(action="ignore", category=kvql.ResultWarning):
-        return [one.hint for one in con.execute(statement).notices if one.reason == Reason.PARTIAL_CALL]
+    """Run an undo. If it is refused for covering part of a call, return the statement that it suggests."""
+    before = state(con)
+    try:
+        con.execute(statement)
+    except kvql.Error as error:
+        assert error.reason == Reason.PARTIAL_CALL
+        assert state(con) == before
+        return [error.facts["suggestion"]]
+    return []
 
 
 def import_rows(con, folder):
@@ -87,7 +92,7 @@ def test_the_hint_undoes_the_whole_call_and_nothing_else(con, tmp_path, name, en
     assert state(con) == (rows, [(key, 2 if key.startswith("good") else value) for key, value in pairs])
 
 
-def test_separate_calls_and_whole_calls_get_no_warning(con):
+def test_separate_calls_and_whole_calls_are_not_refused(con):
     for key in ("p1", "p2", "p3"):
         con.execute("UPSERT ? 0", [key])
     assert partial_calls(con, f"RESTORE REVISION {con.last_revision - 1}") == []
@@ -102,14 +107,17 @@ def test_separate_calls_and_whole_calls_get_no_warning(con):
     assert partial_calls(con, f"RESTORE REVISION {before + 1} TO {con.last_revision}") == []
 
 
-def test_the_warning_ends_with_the_last_commit_of_the_call(con):
+def test_the_refusal_ends_with_the_last_commit_of_the_call(con):
     con.executemany("UPSERT ? 0", [["p1"], ["p2"], ["p3"]])
     last, middle, first = [row[0] for row in con.execute("SHOW HISTORY LIMIT 3")]
     statement = f"DRY RUN RESTORE REVISION WHERE revision IN ({first}, {last}) COUNTERS (main.value) ON CONFLICT MERGE"
     assert partial_calls(con, statement) == [
-        f"RESTORE REVISION WHERE same_call({first}) COUNTERS (main.value) ON CONFLICT MERGE"
+        f"RESTORE REVISION WHERE (revision IN ({first}, {last})) OR same_call({first}) "
+        "COUNTERS (main.value) ON CONFLICT MERGE"
     ]
     assert partial_calls(con, f"RESTORE REVISION {first} TO {middle}")
+    assert partial_calls(con, f"RESTORE REVISION {first} TO {middle} WITH (FORCE)") == []
+    assert con.execute("SELECT key FROM main WHERE value = 0").fetchall() == [("p3",)]
     assert partial_calls(con, f"RESTORE REVISION {last}") == []
 
 
@@ -126,15 +134,13 @@ def test_a_write_by_the_generator_is_not_part_of_the_call():
         assert con.execute("SELECT key, value FROM main").fetchall() == [("progress", 2)]
 
 
-def test_the_dict_warns_about_part_of_an_update(tmp_path):
+def test_the_dict_undoes_a_whole_update(tmp_path):
     with kvql.open(tmp_path) as store:
         store.update({f"p{i}": 1 for i in range(ROWS)})
         store.update({f"p{i}": 0 for i in range(ROWS)})
     with kvql.open(tmp_path) as store:
         revision = store.history("p7")[-1].revision
-        with pytest.warns(kvql.ResultWarning, match=rf"HINT: RESTORE REVISION WHERE same_call\({revision}\)$"):
-            assert store.undo(revision) == 1000
-        assert store.undo(where="same_call(?)", parameters=[revision]) == ROWS - 1000
+        assert store.undo(revision) == ROWS
         assert set(store.values()) == {1}
 
 

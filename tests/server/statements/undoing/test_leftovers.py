@@ -38,8 +38,10 @@ def said(store: Store, undo: str) -> str:
 )
 def test_a_copy_outlives_its_original(store: Store, commits: list[str], copies: str, count: int) -> None:
     undo = store.release(commits)
+    assert store.first.refusal(undo).facts["suggestion"] == f"{undo} ON CONFLICT MERGE"
     store("BEGIN")
-    assert f"removed copies of data whose originals were deleted later: {count} row" in said(store, undo)
+    forced = said(store, f"{undo} WITH (FORCE)")
+    assert f"removed copies of data whose originals were deleted later: {count} row" in forced
     store("ROLLBACK")
     assert "copy of data that is not restored" in said(store, undo + " ON CONFLICT DO NOTHING")
     assert sorted(store(f"SELECT {copies}")) == [("cup",), ("pot",), ("urn",)][:count]

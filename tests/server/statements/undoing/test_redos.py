@@ -8,7 +8,6 @@ import pytest
 
 from kvql import errors
 from kvql.errors import Reason
-from kvql.result import Notice
 from tests.server.statements.undoing.mishaps import Wait, wait
 from tests.server.statements.undoing.twins import Store
 
@@ -52,8 +51,13 @@ def counters(store: Store) -> list[int]:
     return [row[0] for row in store("SELECT n FROM t ORDER BY id")]
 
 
-def has_warning(notices: list[Notice]) -> bool:
-    return any(notice.sqlstate == errors.DOUBT and "reverted twice" in notice.message for notice in notices)
+def refused(store: Store, statement: str) -> str:
+    """Check that an undo is refused for reverting something twice, and return the statement that it suggests."""
+    before = counters(store)
+    error = store.first.refusal(statement)
+    assert error.reason == Reason.REVERTED_TWICE
+    assert counters(store) == before
+    return error.facts["suggestion"]
 
 
 @with_each_clause
@@ -77,14 +81,16 @@ def test_a_range_reverts_only_its_other_commits(store: Store, clause: str) -> No
 
 
 @with_each_clause
-def test_a_single_revision_is_reverted_with_a_warning(store: Store, clause: str) -> None:
+def test_a_single_revision_is_reverted_twice_only_by_force(store: Store, clause: str) -> None:
     mistake, redo = undo_and_redo(store, clause)
     undo(store, mistake, clause=clause)
     statement = f"RESTORE REVISION {redo} {clause}"
-    assert has_warning(store.first.result(f"DRY RUN {statement}").notices)
-    assert has_warning(store.first.result(statement).notices)
+    refused(store, f"DRY RUN {statement}")
+    store(refused(store, statement))
+    assert counters(store) == [1001, 1001]
+    store(f"{statement} WITH (FORCE)")
     assert counters(store) == [901, 901]
-    undo(store, store.revision, clause=clause)  # as the hint advises
+    undo(store, store.revision, clause=clause)
     assert counters(store) == [1001, 1001]
 
 
@@ -138,23 +144,22 @@ def test_a_long_chain_is_followed_to_the_mistake(store: Store) -> None:
     assert counters(store) == [1001, 1001]
 
 
-def test_a_redo_of_two_mistakes_gets_a_warning_if_one_is_undone(store: Store) -> None:
+def test_a_redo_of_two_mistakes_is_refused_if_one_is_undone(store: Store) -> None:
     first = commit(store, MISTAKE)
     second = commit(store, "UPDATE t SET n = n + 10")
     redo = undo(store, undo(store, first, second))
     undo(store, first, clause=COUNTERS)
     assert counters(store) == [1010, 1010]
-    assert has_warning(store.first.result(f"{selecting(redo)} {COUNTERS}").notices)
-    undo(store, store.revision)  # as the hint advises
-    undo(store, first, second, clause=COUNTERS)
+    store(refused(store, f"{selecting(redo)} {COUNTERS}"))
     assert counters(store) == [1000, 1000]
 
 
-def test_a_redo_gets_a_warning_if_the_second_undo_skipped_a_row(store: Store) -> None:
+def test_a_redo_is_refused_if_the_second_undo_skipped_a_row(store: Store) -> None:
     mistake, redo = undo_and_redo(store)
     store("UPDATE t SET n = 5000 WHERE id = 2")
     undo(store, mistake)
-    assert has_warning(store.first.result(f"{selecting(redo)} {COUNTERS}").notices)
+    store(refused(store, f"{selecting(redo)} {COUNTERS}"))
+    assert counters(store) == [1001, 4900]
 
 
 def test_the_other_writes_in_the_transaction_of_a_redo_are_reverted(store: Store) -> None:
@@ -191,7 +196,7 @@ def test_a_redo_is_reverted_if_nothing_is_subtracted_twice(store: Store, stateme
     *earlier, last = statements.format(first_undo=redo - 1, redo=redo, second_undo=second_undo).split("; ")
     for statement in earlier:
         store(statement)
-    assert not has_warning(store.first.result(f"{last} {COUNTERS}").notices)
+    store(f"{last} {COUNTERS}")
     assert counters(store) == [expected, expected]
 
 
@@ -208,19 +213,27 @@ def test_a_redo_can_be_undone_after_the_mistake_has_left_the_history(store: Stor
     assert counters(store) == [1000, 1000]
 
 
-def test_counters_warn_about_a_single_revision_that_is_already_undone(store: Store) -> None:
+def test_counters_refuse_a_single_revision_that_is_already_undone(store: Store) -> None:
     first = commit(store, MISTAKE)
     second = commit(store, "UPDATE t SET n = n + 10")
     redo = undo(store, undo(store, first, second))
     store(INCREMENT)
     undo(store, redo)
     assert counters(store) == [1001, 1001]
-    assert has_warning(store.first.result(f"RESTORE REVISION {second} {COUNTERS}").notices)
-    assert counters(store) == [991, 991]
+    store(refused(store, f"RESTORE REVISION {second} {COUNTERS}"))
+    assert counters(store) == [1001, 1001]
 
 
-def test_counters_give_no_warning_if_a_repeated_undo_changes_nothing(store: Store) -> None:
+def test_a_revision_is_not_subtracted_twice_in_one_transaction(store: Store) -> None:
+    statement = f"RESTORE REVISION {commit(store, MISTAKE)} {COUNTERS}"
+    store(f"{INCREMENT}; BEGIN; {statement}; SAVEPOINT once")
+    assert store.first.refusal(statement).reason == Reason.REVERTED_TWICE
+    store("ROLLBACK TO once; COMMIT")
+    assert counters(store) == [1001, 1001]
+
+
+def test_a_repeated_undo_that_changes_nothing_is_not_refused(store: Store) -> None:
     statement = f"RESTORE REVISION {commit(store, MISTAKE)} {COUNTERS} {MERGE}"
     store(statement)
-    assert not has_warning(store.first.result(statement).notices)
+    store(statement)
     assert counters(store) == [1000, 1000]

@@ -104,13 +104,15 @@ def test_only_the_mistakes_that_a_restore_has_left_are_subtracted(store):
     ("repair", "is_recorded"),
     [(f"{RESTORE} {{1}}", True), (f"BEGIN; {RESTORE} {{0}}; {ADD}; COMMIT", True), (f"{RESTORE} {{0}}", False)],
 )
-def test_a_counter_that_may_have_been_restored_is_reported(store, monkeypatch, repair, is_recorded):
+def test_a_counter_that_may_have_been_restored_is_refused(store, monkeypatch, repair, is_recorded):
     if not is_recorded:  # as in releases before 0.9
         monkeypatch.setattr(undo_records, "restored_revisions", lambda lines, storage: [])
     revision = mistake(store, ADD)
     mistake(store, ADD)
     store(repair.format(revision - 1, revision))
-    notices = store.first.result(f"{UNDO} COUNTERS (t.credit)").notices
+    error = store.first.refusal(f"{UNDO} COUNTERS (t.credit)")
+    assert (error.reason, error.facts["suggestion"]) == (Reason.REVERTED_TWICE, f"{UNDO} ON CONFLICT KEEP LATER")
+    notices = store.first.result(f"{UNDO} COUNTERS (t.credit) WITH (FORCE)").notices
     assert "1 row may still be wrong: t (id)=(1): credit" in notices[0].message
 
 

@@ -227,6 +227,7 @@ class Decompiler:
             _ON_CONFLICT.get(command.on_conflict),
             where=self.tree(command.where),
             counters=tuple(counters),
+            force=command.force,
         )
 
     def _merge(self, command: pb.MergeCommand) -> ast.Merge:

@@ -27,6 +27,7 @@ from kvql_server.statements.undoing.values import cells, counters
 from kvql_server.statements.undoing.values.trails import Trails
 from kvql_server.statements.undoing.values.value_merge import CHANGED_LATER
 
+FORCE: Final = " WITH (FORCE)"
 _COMPARED_MAX: Final = 1_000
 """The number of rows and commits up to which a column is compared with the size of other tables."""
 _EVIDENCE_MAX: Final = 3
@@ -92,6 +93,15 @@ def beside(commits: Commits, report: Report) -> str:
 async def _fitting(commits: Commits, report: Report) -> str:
     """Return the statement again, with the clauses that lose no later change."""
     command = commits.call.request.restore_revision
+    columns = [(one.namespace, one.column) for one in command.counters]
+    for (table, column), conflict in report.skipped.samples.items():
+        if (table, column) not in columns and await _is_counter(commits, column, conflict):
+            columns.append((table, column))
+    return selecting(command) + clauses(columns, command.MERGE) + (FORCE if command.force else "")
+
+
+def selecting(command: pb.RestoreRevisionCommand) -> str:
+    """Return the text of an undo up to the end of its WHERE clause."""
     statement = "RESTORE REVISION"
     if not command.whole_history:
         statement += f" {command.first}"
@@ -99,11 +109,7 @@ async def _fitting(commits: Commits, report: Report) -> str:
         statement += f" TO {command.last}"
     if command.HasField("where"):
         statement += f" WHERE {text(command.where, most=sys.maxsize)}"
-    columns = [(one.namespace, one.column) for one in command.counters]
-    for (table, column), conflict in report.skipped.samples.items():
-        if (table, column) not in columns and await _is_counter(commits, column, conflict):
-            columns.append((table, column))
-    return statement + clauses(columns, command.MERGE)
+    return statement
 
 
 def clauses(

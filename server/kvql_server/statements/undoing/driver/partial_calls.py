@@ -1,5 +1,4 @@
-"""Warn if an undo covers only some of the commits that one bulk call has made (see
-``show_history.bulk_call_grouping``)."""
+"""Find the bulk calls of which an undo covers only some commits (see ``show_history.bulk_call_grouping``)."""
 
 from __future__ import annotations
 
@@ -8,25 +7,17 @@ from collections.abc import Collection, Iterable
 from contextlib import aclosing, closing
 from typing import Final
 
-from kvql.errors import DOUBT, Reason
-from kvql.language.names import counted
-from kvql.result import Notice
 from kvql_server.model.commit_statement_format import call_of
 from kvql_server.statements.show_history.bulk_call_grouping import commits_of
 from kvql_server.statements.show_history.history_visibility import Sight
 from kvql_server.statements.show_history.undone import Replay
-from kvql_server.statements.undoing.driver import advice
 from kvql_server.statements.undoing.driver.commits import Commits
-from kvql_server.statements.undoing.driver.report import Report
-from kvql_server.statements.undoing.findings import Group
 
-_CALLS_MAX: Final = 100
-"""The number of calls that one hint names."""
 _NEARBY: Final = 16
 
 
-async def report_all(commits: Commits, report: Report, statements: Iterable[tuple[int, str]]) -> None:
-    """Add the notice to the report. ``statements`` are those of all chosen commits, each with one revision."""
+async def find(commits: Commits, statements: Iterable[tuple[int, str]]) -> list[int]:
+    """Return a revision of each such call. ``statements`` are those of all chosen commits, each with one revision."""
     revisions: dict[str, int] = {}
     starts = []
     for revision, lines in statements:
@@ -35,12 +26,11 @@ async def report_all(commits: Commits, report: Report, statements: Iterable[tupl
             revisions.setdefault(call_id, revision)
             starts.append(since)
     if not revisions:
-        return
+        return []
     with closing(commits.transaction.newest()) as newest:
         sight = await Sight.read(newest, commits.call, commits.user)
         partial = await _with_remaining_commits(commits, sight, revisions.keys(), min(starts))
-    if partial:
-        report.add(Group.NOT_UNDONE, _notice(commits, sorted([revisions[call_id] for call_id in partial])))
+    return sorted([revisions[call_id] for call_id in partial])
 
 
 async def _with_remaining_commits(commits: Commits, sight: Sight, call_ids: Collection[str], since: int) -> set[str]:
@@ -69,18 +59,6 @@ async def _with_remaining_commits(commits: Commits, sight: Sight, call_ids: Coll
                     replayed_after = after
                 if revision not in undone:
                     partial.add(call_id)
-                if len(partial) == min(len(call_ids), _CALLS_MAX):
+                if len(partial) == len(call_ids):
                     return partial
     return partial
-
-
-def _notice(commits: Commits, revisions: list[int]) -> Notice:
-    if len(revisions) == 1:
-        message = f"the other commits of the bulk call that made revision {revisions[0]}"
-    else:
-        message = f"the other commits of {counted(len(revisions), 'bulk call')} that this undo covers only in part"
-    condition = " OR ".join([f"same_call({revision})" for revision in revisions])
-    command = commits.call.request.restore_revision
-    counters = [(one.namespace, one.column) for one in command.counters]
-    hint = f"RESTORE REVISION WHERE {condition}{advice.clauses(counters, command.on_conflict)}"
-    return Notice(message, hint, DOUBT).about(reason=Reason.PARTIAL_CALL)

@@ -16,9 +16,8 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
-from kvql import errors
 from kvql.errors import Reason
 from kvql.language.names import listed
 from kvql.result import Notice
@@ -27,6 +26,14 @@ from kvql_server.statements.show_history.undone import Replay, Reverted
 from kvql_server.transaction.write_set import WriteSet
 
 _REVISION_BYTES: Final = 80
+
+
+class Repetition(NamedTuple):
+    """The chosen ``commits`` whose changes are already reverted, at least in part."""
+
+    commits: set[int]
+    instead: set[int]
+    """The commits that a condition can safely select for the same purpose. There may be none."""
 
 
 class RedoCheck:
@@ -148,21 +155,32 @@ class RedoCheck:
         return bool(rows)
 
     def notices(self) -> list[Notice]:
-        found = []
-        if self.left_out:
-            message = f"left out {_name(self.left_out)}, whose changes another undo has already reverted"
-            found.append(Notice(message).about(reason=Reason.ALREADY_UNDONE))
-        if self.doubtful:
-            message = (
-                f"changes in {_name(self.doubtful)} may be reverted twice, "
-                "because another undo has already reverted some or all of them"
-            )
-            hint = (
-                "check any counters; if they are wrong, take back this undo, "
-                "and use WHERE to select the original commits instead of the undo of an undo"
-            )
-            found.append(Notice(message, hint, errors.DOUBT))
-        return found
+        if not self.left_out:
+            return []
+        message = f"left out {revision_names(self.left_out)}, whose changes another undo has already reverted"
+        return [Notice(message).about(reason=Reason.ALREADY_UNDONE)]
+
+    def repetition(self) -> Repetition | None:
+        if not self.doubtful:
+            return None
+        effects = {revision: times for redo in self.doubtful for revision, times in self._effects[redo].items()}
+        # a redo with writes of its own, or one that has also reverted a commit, is more than its original commits
+        if min(effects.values()) < 0 or not self.doubtful.isdisjoint(effects):
+            return Repetition(self.doubtful, set())
+        return Repetition(self.doubtful, (self._chosen - self.doubtful - self.left_out) | effects.keys())
+
+
+async def repetition_of(sight: Sight, revision: int, writes: WriteSet) -> Repetition | None:
+    """Check a revision that is named on its own, and that is therefore never left out."""
+    replay = await Replay.read(sight, revision - 1, writes)
+    check = RedoCheck(sight, [revision], writes)
+    await check.run(replay, may_leave_out=False)
+    if check.doubtful:
+        return check.repetition()
+    reverted = await replay.run()
+    # after undos by older releases, a commit that is recorded as undone may be in effect again
+    is_undone = revision in reverted.commits and not reverted.notices
+    return Repetition({revision}, {revision}) if is_undone else None
 
 
 def _is_repeated(
@@ -182,6 +200,6 @@ def _is_repeated(
     return remaining > 1 and -removed[original] > missing
 
 
-def _name(revisions: Collection[int]) -> str:
+def revision_names(revisions: Collection[int]) -> str:
     noun = "revision" if len(revisions) == 1 else "revisions"
     return f"{noun} {listed([str(one) for one in sorted(revisions)])}"

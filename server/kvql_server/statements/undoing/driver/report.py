@@ -208,6 +208,8 @@ class Report:
         """The notices about materialized views."""
         self.last_copies = Tally()
         """The removed rows that were copies of data which other commits have removed. Skipping keeps them."""
+        self.restored_counters = Tally()
+        """The pairs from which COUNTERS has subtracted an amount that ``RESTORE … AS OF`` may have removed already."""
         self.is_stuck = False
         """Whether skipping cannot resolve the conflicts."""
         self.has_documents = False
@@ -331,6 +333,7 @@ class Report:
             self.assigned_counters[column].absorb(tally)
         self.outdated |= older.outdated
         self.last_copies.absorb(older.last_copies)
+        self.restored_counters.absorb(older.restored_counters)
         self.left.update(older.left)
         self.rows += older.rows
         self.notices += older.notices
@@ -388,8 +391,7 @@ class Report:
         notices = []
         if (tally := self.last_copies).count:
             message = f"removed copies of data whose originals were deleted later: {counted(tally.count, 'row')}"
-            hint = "these may be the only remaining copies; to keep them, undo with ON CONFLICT DO NOTHING instead"
-            notices.append(Notice(f"{message}: {tally.places}", hint, DOUBT))
+            notices.append(Notice(f"{message}: {tally.places}"))
         notices += self.notices
         if self.expired:
             message = f"did not restore {counted(self.expired, noun)} whose TTL has expired"

@@ -12,7 +12,6 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import Final, NamedTuple
 
-from kvql import errors
 from kvql.errors import Error, Reason
 from kvql.language.names import counted, listed
 from kvql.result import Notice
@@ -34,8 +33,9 @@ from kvql_server.statements.read.history_columns import ERASED, ORIGIN, TOTALS
 from kvql_server.statements.show_history.commits import Commit, described, fullest
 from kvql_server.statements.show_history.condition import Condition, inputs_of
 from kvql_server.statements.show_history.history_visibility import Sight, Table
+from kvql_server.statements.show_history.named_keys import NamedKeys
 from kvql_server.statements.show_history.undone import Replay, Reverted, is_undo
-from kvql_server.statements.undoing.driver.redos import RedoCheck
+from kvql_server.statements.undoing.driver.redos import RedoCheck, Repetition
 from kvql_server.transaction import Transaction
 
 _WINDOW: Final = 16_384
@@ -116,8 +116,10 @@ class Selection:
         self._redos_left_out: set[int] = set()
         """The matching redos whose changes another undo has reverted. ``undone()`` isn't true for them."""
         self._redo_notices: list[Notice] = []
-        self._is_repeated = False
-        """Whether the statement applies COUNTERS to a single revision that is already undone."""
+        self.repetition: Repetition | None = None
+        """The chosen redos of which another undo has already reverted some changes."""
+        self.named_keys: NamedKeys | None = None
+        """None unless the condition names keys."""
         self.of_condition: list[Notice] = []
         """The notices about the condition itself."""
 
@@ -132,23 +134,13 @@ class Selection:
                     self._condition = await time_slices.aside(call.work, count_steps(where), make)
                     await self._condition.find_commits(newest, self._sight)
                     self.of_condition = self._condition.notices
+                    if self._condition.keys is not None:
+                        self.named_keys = NamedKeys(self._condition)
                     make_inputs = partial(inputs_of, call, where, transaction.time)
                     self._inputs = await time_slices.aside(call.work, count_steps(where), make_inputs)
                 await self._read_all(transaction, skips_undone=skips_undone)
             except Error as e:
                 raise placed(e, sql_context(call).places) from None
-
-    async def check_single(self, transaction: Transaction, *, has_counters: bool) -> None:
-        """Look for reasons to warn about a single revision, which is never left out. Call this instead of ``read``."""
-        with closing(transaction.newest()) as newest:
-            sight = await Sight.read(newest, self._call, self._user)
-            replay = await Replay.read(sight, self._last - 1, transaction.writes)
-            check = RedoCheck(sight, [self._last], transaction.writes)
-            await check.run(replay, may_leave_out=False)
-            if has_counters and any(self._last in record.commits for record in replay.undos.values()):
-                reverted = await replay.run()
-                self._is_repeated = self._last in reverted.commits
-        self._redo_notices = check.notices()
 
     async def _read_all(self, transaction: Transaction, *, skips_undone: bool) -> None:
         after = self._first - 1
@@ -170,6 +162,7 @@ class Selection:
             await check.run(replay, may_leave_out=True)
             self._redos_left_out = check.left_out
             self._redo_notices = check.notices()
+            self.repetition = check.repetition()
             self.reverted.commits |= check.left_out
             self.reverted.partly -= check.left_out
         await self._divide()
@@ -282,6 +275,8 @@ class Selection:
                     about = meta.user, meta.origin, meta.statements
                     match = _Match(*about, has_catalog, defines, is_listed, self._has_gap)
                     self._matches[revision] = shared.setdefault(match, match)
+                    if self.named_keys is not None:
+                        await self.named_keys.add(commit)
                 self._has_gap = commit is None
 
     async def _divide(self) -> None:
@@ -350,13 +345,9 @@ class Selection:
     def _count(self) -> int:
         return len(self.chosen) - self._unlisted
 
-    def notices(self, *, has_written: bool) -> list[Notice]:
+    def notices(self) -> list[Notice]:
         """Say whose commits these are, and where the condition could not look."""
         found = list(self.of_condition)
-        if self._is_repeated and has_written:
-            message = f"changes in revision {self._last} may be reverted twice, because it is already undone"
-            hint = "check the counters; if they are wrong, take back this undo"
-            found.append(Notice(message, hint, errors.DOUBT))
         if self._shortened:
             names = listed(sorted(self._shortened))
             message = (

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import closing
 
 from kvql import errors
 from kvql.changes import Changes, summed
@@ -16,9 +17,10 @@ from kvql_server.sql.history import actions, undo_records
 from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.returned_pairs import ExpiryChanges
+from kvql_server.statements.show_history.history_visibility import Sight
 from kvql_server.statements.undoing.catalog import catalogs
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id
-from kvql_server.statements.undoing.driver import partial_calls, rights
+from kvql_server.statements.undoing.driver import partial_calls, redos, refusals, rights
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.phase_runner import PartUndo
 from kvql_server.statements.undoing.driver.report import COLUMNS, Report, Withdrawn
@@ -81,8 +83,6 @@ class Undo:
             before, after, now = self.commits.catalogs
             self._counters = await counters.resolve(self.commits, command.counters, now, [before, after])
             if self.commits.last == self.commits.before + 1:
-                if self.commits.has_undo or command.counters:
-                    await self._selection.check_single(transaction, has_counters=bool(command.counters))
                 return found
             await self._selection.read(transaction, None, skips_undone=True)
             if not self._selection.has_undone:
@@ -128,14 +128,16 @@ class Undo:
         mark = transaction.writes.mark()
         try:
             with transaction.names.unrestricted():
+                await self._find_earlier_undos()
+                await self._check_selection()
                 report = await self._run_parts()
+                await self._check_result(report)
                 if not is_dry:
                     await self._record(report)
                 if self._newest is not None:
-                    await partial_calls.report_all(self._newest.commits, report, self._statements)
                     await self._check_tables(self._newest.commits, report)
                     await readers.report_all(self._newest.commits, report)
-                notices = report.finish(self._selection.notices(has_written=report.pairs > 0))
+                notices = report.finish(self._selection.notices())
                 if not is_dry:
                     return Result(row_count=report.pairs, notices=notices, of_tables=not report.has_documents)
                 await self._call.check_quotas(transaction)
@@ -153,6 +155,52 @@ class Undo:
             transaction.read_only = read_only
             transaction.statement_writes = counted
             transaction.writes.forget()
+
+    async def _find_earlier_undos(self) -> None:
+        if self._newest is None:
+            return
+        now = self._newest.commits.catalogs.now
+        storages = {table.storage for table in (*now.live.values(), *now.dropped.values())}
+        chosen = self._selection.chosen or {self.commits.last}
+        await self.commits.earlier.find(storages, chosen, self._selection.undo_records)
+
+    async def _check_selection(self) -> None:
+        """Refuse commits that are more, or less, than what the user means."""
+        command = self._command
+        chosen = self._selection.chosen
+        if command.force or self._newest is None:
+            return
+        if (named := self._selection.named_keys) is not None:
+            if error := refusals.other_keys(command, named, chosen):
+                raise error
+        elif calls := await partial_calls.find(self._newest.commits, self._statements):
+            raise refusals.partial_calls(command, self.commits.title, calls, len(chosen) or 1)
+
+    async def _check_result(self, report: Report) -> None:
+        """Refuse writes that would do damage. The error takes them back."""
+        command = self._command
+        title = self.commits.title
+        if command.force:
+            return
+        if report.last_copies.count:
+            raise refusals.last_copies(command, title, report.last_copies)
+        if report.restored_counters.count:
+            raise refusals.restored_counters(command, title, report.restored_counters)
+        may_subtract = report.merges or bool(command.counters)
+        if may_subtract and report.pairs and (repetition := await self._repetition()):
+            raise refusals.reverted_twice(command, title, repetition)
+
+    async def _repetition(self) -> redos.Repetition | None:
+        """Return the chosen commits whose changes are already reverted, and that weren't left out."""
+        commits = self.commits
+        if self._selection.chosen or not commits.earlier.oldest:
+            return self._selection.repetition
+        await commits.earlier.read_selected()
+        if not (commits.has_undo or commits.last in commits.earlier.selected):
+            return None
+        with closing(self._transaction.newest()) as newest:
+            sight = await Sight.read(newest, self._call, commits.user)
+            return await redos.repetition_of(sight, commits.last, self._transaction.writes)
 
     async def _check_tables(self, commits: Commits, report: Report) -> None:
         """Report the effects of the commits that remain in their tables once all parts are undone."""
@@ -192,10 +240,6 @@ class Undo:
         if (undo := self._newest) is None:
             return Report(self._call, Withdrawn())
         transaction = self._transaction
-        now = undo.commits.catalogs.now
-        storages = {table.storage for table in (*now.live.values(), *now.dropped.values())}
-        chosen = self._selection.chosen or {self.commits.last}
-        await self.commits.earlier.find(storages, chosen, self._selection.undo_records)
         total = await undo.run(self._counters, ())
         tables = dict(undo.tables)
         has_installed = undo.has_installed

@@ -225,6 +225,7 @@ def _likeness(lost: Item, arrival: Item) -> int:
             2 * shared > len(values) or (2 * shared == len(values) and is_identified) or (has_keys and is_same_shape)
         )
     else:  # commits that others separate need more to be linked
+        is_identified |= bool(lost.removed_at) and lost.table == arrival.table and lost.values == arrival.values
         is_copy = shared == len(values) and (shared > 1 or is_identified) and lost.members <= arrival.members
     return shared + len(lost.keys & found) + len(lost.cells & arrival.cells) if is_copy else 0
 
@@ -290,10 +291,13 @@ class Copies:
 
     async def _removed_by_others(self) -> AsyncIterator[Item]:
         """Search only the likely sources: the tables that a statement names beside another one, those whose columns a
-        table with arrivals has too, and those that lose a column which the commits have added and filled."""
+        table with arrivals has too, those that were copied into themselves, and those that lose a column which the
+        commits have added and filled."""
         commits = self._commits
         _, after, now = commits.catalogs
         named = commits.traces.sources(commits.last + 1)
+        writes = [write for _, lines in commits.traces.statements() for write in statements_of(lines)]
+        self_copied = {name for write in writes for name in write.sources}
         receivers = {id: _column_names(now.live[id]) for id in self._with_removed_rows() if id in now.live}
         widened = self._with_removed_columns().keys() & commits.written
         for id, source in after.live.items():
@@ -301,12 +305,43 @@ class Copies:
             others = [names for other, names in receivers.items() if other != id]
             is_named = bool(others) and source.name in named
             is_alike = len(source.record.fields) > 1 and any(_column_names(source) <= names for names in others)
-            if not (is_named or is_alike or id in widened) or kept is None or source.record.view is not None:
+            is_copied = id in receivers and source.name in self_copied
+            if not (is_named or is_alike or is_copied or id in widened) or kept is None:
                 continue
-            if commits.may_read(kept) and await commits.is_kept(kept):
-                async for item in self._removed_from(source, has_copied_rows=is_named or is_alike):
-                    if item.values:
-                        yield item
+            if source.record.view is not None or not (commits.may_read(kept) and await commits.is_kept(kept)):
+                continue
+            async for item in self._removed_from(source, has_copied_rows=is_named or is_alike):
+                if item.values:
+                    yield item
+            if is_copied and not (is_named or is_alike):
+                async for item in self._removed_originals(source):
+                    yield item
+
+    async def _removed_originals(self, source: Relation) -> AsyncIterator[Item]:
+        """Yield the deleted rows that the commits may have copied within their table, as COPY KEY does."""
+        commits = self._commits
+        table = await _Table.of(commits, source.id, is_before=False)
+
+        def is_original(entry: Entry) -> bool:
+            return entry.revision <= commits.last and not commits.is_chosen(entry.revision)
+
+        removed: dict[frozenset[int], Item] = {}
+        async for key, step in Trails(commits, source.storage).removals():
+            if step.before is not None and is_original(step.before):
+                self._work.take(_ROW_BYTES)
+                item = table.item(table.cells(key, step.before), None)
+                removed[item.values] = item._replace(removed_at=step.revision)
+        if not removed:
+            return
+        # the history doesn't say which of several equal rows was copied, and any of them keeps the data
+        async for page in commits.transaction.snapshot.scan(source.storage):
+            for key, entry in page:
+                await self._work.turn()
+                if is_original(entry):
+                    removed.pop(table.item(table.cells(key, entry), None).values, None)
+        for item in removed.values():
+            if item.values:
+                yield item
 
     async def _removed_from(self, source: Relation, *, has_copied_rows: bool) -> AsyncIterator[Item]:
         commits = self._commits

@@ -21,6 +21,8 @@ class CounterHistory:
         self._history = history
         self._subtracted: dict[Path, list[Undone]] = {}
         self._restores: dict[int, Statements] | None = None
+        self.is_uncertain = False
+        """Whether an amount was subtracted although ``was_restored`` has no answer."""
         self.later_kinds: dict[str, Collection[Kind]] = {}
         """The kinds of the later writes to each counter that ``is_due`` was asked about."""
 

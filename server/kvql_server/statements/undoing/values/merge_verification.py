@@ -31,6 +31,7 @@ async def check_field(later: Later, path: Path, action: Action, sides: Sides[Any
     if action is not Action.LEFT and later.has_rounded_sum(path):
         later.findings.add(findings.rounded_sum(name))
     if action is Action.SUBTRACTED and await later.counters.was_restored(later.episode) is None:
+        later.counters.is_uncertain = True
         later.findings.add(findings.restored_counter(name))
 
 

@@ -447,6 +447,8 @@ class PairUndo:
     ) -> None:
         """Report a pair that was written later, and that was neither skipped nor overwritten."""
         report = self._report
+        if later.counters.is_uncertain:
+            report.restored_counters.add(self._conflict(key, "", now, episodes))
         is_assigned = False
         for name, kinds in later.counters.later_kinds.items():
             if Kind.ADDED in kinds:
