@@ -144,6 +144,8 @@ class Reason:
     """AS OF refers to a time before the namespace was created."""
     NO_DECLARED_FIELDS: Final = "no_declared_fields"
     """The statement needs a table, but names a namespace without columns."""
+    NO_ROOM_FOR_UNDO: Final = "no_room_for_undo"
+    """The history of a commit doesn't fit. An error means that it was refused, and a notice that it can't be undone."""
     OTHER_KEYS: Final = "other_keys"
     """The condition of an undo names keys, but its commits have changed others too."""
     PARTIAL_CALL: Final = "partial_call"

@@ -240,8 +240,12 @@ class Journal:
         """Remove about ``limit`` of the oldest changes, because memory is short. This may remove the whole history."""
         # if the values are large, so many changes could be far more than the caller needs to free
         enough = self.bytes - max(self.bytes // 8, _GIVE_UP_BYTES)
-        while (limit := self._free(limit)) > 0 and self.bytes > enough and self._forget_first():
-            pass
+        before = self.bytes
+        while (limit := self._free(limit)) > 0 and self.bytes > enough:
+            is_newest = self._start < len(self._records) and self._records[self._start].revision == self.newest
+            # what is freed so far may be enough to save the undo of the newest commit
+            if (is_newest and self.bytes < before) or not self._forget_first():
+                return
 
     def _trim_bytes(self, limit: int = TRIM_CHANGES) -> bool:
         """Remove the oldest commits if the journal is too large. Free the memory of about ``limit`` changes. Return

@@ -118,6 +118,10 @@ class Call(Struct, eq=False):
         if not transaction.is_block:  # there only COMMIT fails, because a later statement may make space
             await self._admission.check_quotas(self, transaction.writes)
 
+    async def check_undo_room(self, transaction: Transaction) -> list[Notice]:
+        """Raise an error, or return a notice, if the history has no room for a commit. Call this before it commits."""
+        return await self._admission.check_undo_room(self, transaction.writes)
+
     def keeps_counters_private(self, transaction: Transaction) -> bool:
         """Return whether counters must advance inside the transaction, instead of in commits of their own.
 

@@ -84,6 +84,9 @@ class MemoryRunner:
     async def free_spare(self, size: int, pause: base.Pause) -> None:
         """Do nothing: there is no disk."""
 
+    async def free_space(self, size: int, pause: base.Pause) -> None:
+        """Do nothing: there is no disk."""
+
     async def finish_purge(self, pause: base.Pause) -> None: ...
 
     def before_close(self) -> None: ...

@@ -8,7 +8,8 @@ A commit must meet four conditions, in this order:
 4. Space: the store and its namespaces stay within their limits (``space``). A full cache evicts after the commit.
 
 Before these, the commit of a limited user must be small enough and reversible (``changed_rows``, ``review_budget``).
-The fast paths always send the writes of such a user down the general path.
+The fast paths always send the writes of such a user down the general path. A sizable transaction must also have room
+for its own history (``undo_room``).
 
 A statement with a transaction waits for the hold and takes its locks before it gets here, because a wait can make it
 run again. The fast paths never wait for these. They get ``NotAdmitted``, and fall back on the general path.
@@ -127,6 +128,13 @@ class Admission:
 
     async def check_quotas(self, call: Call, writes: WriteSet) -> None:
         await self._space.check_quotas(writes.pages(), call.work.pause)
+
+    async def check_undo_room(self, call: Call, writes: WriteSet) -> list[Notice]:
+        if not self._engine.abilities.limits_history_size:
+            return []
+        from kvql_server.executor.limits.undo_room import UndoRoom
+
+        return await UndoRoom(call, self._space, writes).check()
 
     async def preview_limit(self, call: Call, writes: WriteSet) -> list[Notice]:
         """Check uncommitted writes against the user's row limits, as ``changed_rows.preview`` does."""

@@ -21,7 +21,7 @@ from kvql_server.collections.heads import members_bytes
 from kvql_server.collections.layout import FIRST_KEY
 from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Clear, Entry, Put, PutRun, Write
-from kvql_server.engines.sizes import pair_bytes, value_bytes
+from kvql_server.engines.sizes import PAIR_BYTES, pair_bytes, value_bytes
 from kvql_server.request.idempotency import OUTCOME
 
 RECORD_BYTES: Final = 1024
@@ -75,6 +75,11 @@ class Growth:
         self.written_pairs = Counter[str]()
         self.written_bytes = Counter[str]()
         """The size of the pairs that the commit puts. Eviction cannot make a namespace smaller than that."""
+        self.old_pairs = Counter[str]()
+        self.old_bytes = Counter[str]()
+        """The pairs that the commit replaces or removes. Here and in ``new_bytes``, members count separately."""
+        self.new_bytes = Counter[str]()
+        """The size of the keys and values that the commit puts, without the overhead of each pair."""
         self.removes = False
         """Whether the commit removes a pair."""
         self.error_bytes = Counter[str]()
@@ -108,6 +113,9 @@ class Growth:
                     if entry is not None
                 ]
                 self.bytes[name.removesuffix(MEMBERS)] += sum(new.values()) - sum(size for _, size in old)
+                self.old_pairs[name] += len(old)
+                self.old_bytes[name] += sum(size for _, size in old)
+                self.new_bytes[name] += sum(size - PAIR_BYTES for size in new.values() if size)
                 self.removes |= any(not new[key] for key, _ in old)
                 if name == SYSTEM_NAMESPACE:
                     self._outcome_bytes += sum(size for key, size in new.items() if key.startswith(OUTCOME))
@@ -158,6 +166,8 @@ class Growth:
             pairs, size = engine.size(name)
             self.pairs[name] -= pairs
             self.bytes[name.removesuffix(MEMBERS)] -= size
+            self.old_pairs[name] += pairs
+            self.old_bytes[name] += size
             self.removes |= pairs > 0
 
     @property

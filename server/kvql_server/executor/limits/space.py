@@ -10,7 +10,7 @@ The limit applies only to statements of users, not to logins or the removal of e
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from contextlib import asynccontextmanager, closing, nullcontext
 from heapq import heappush, nlargest
 from time import monotonic
@@ -52,6 +52,8 @@ class Space:
         """The size, in bytes, of the pairs in dropped namespaces when it was last measured."""
         self._histories: dict[str, list[str]] = {}
         """For each namespace at that time: its storage, and that of its members if it has any."""
+        self.newest_history: dict[str, int] = {}
+        """For each storage, the bytes of history of the last large commit. They are the last to be deleted."""
         self._was_full = False
         self._disk_look_s = 0.0
 
@@ -70,6 +72,20 @@ class Space:
     def history_capacity(self) -> int | None:
         """The part of ``max_bytes`` that no pairs take, not even dropped ones. It is None without this setting."""
         return self._max_bytes - self._engine.pair_bytes if self._max_bytes else None
+
+    def history_room(self, storages: Collection[str], added_bytes: int) -> int | None:
+        """Return the part of ``max_bytes`` that some storages can keep for their history, once the pairs have grown.
+
+        Older history gives way, but other users keep their fair share.
+        """
+        if not self._max_bytes:
+            return None
+        from kvql_server.engines.history_limits import fair_share
+
+        held = self._by_owner(self._look())
+        for storage in storages:
+            del held[self._owner(storage.removesuffix(MEMBERS))]
+        return fair_share(self._max_bytes - min(self._live + added_bytes, self._pairs_max), held.values())
 
     def fits(self, writes: Sequence[Write]) -> bool:
         """Return whether it is quickly seen that these writes need neither a refusal nor an eviction."""
@@ -245,21 +261,27 @@ class Space:
         excess = sum(spare.values()) - (self._max_bytes - min(self._live, self._pairs_max))
         if excess <= 0:
             return False
-        held = Counter[str]()
-        for storage, size in spare.items():
-            held[self._owner(storage)] += size
+        held = self._by_owner(spare)
         # a namespace that was removed permanently has no owner, so its history is deleted first
         most = "" if held[""] else max(held, key=held.__getitem__)
         second = max((size for owner, size in held.items() if owner != most), default=0)
         left = min(excess, PAGE_BYTES, held[most] - second) if most else min(excess, PAGE_BYTES)
         theirs = [storage for storage in spare if self._owner(storage) == most]
-        for storage in nlargest(PAGE_NAMESPACES, theirs, key=spare.__getitem__):
+        older = {storage: spare[storage] - self.newest_history.get(storage, 0) for storage in theirs}
+        theirs = [storage for storage in theirs if older[storage] > 0] or theirs
+        for storage in nlargest(PAGE_NAMESPACES, theirs, key=older.__getitem__):
             if not await self._remove_some(storage):
                 return False
             left -= spare[storage]
             if left <= 0:
                 break
         return True
+
+    def _by_owner(self, sizes: dict[str, int]) -> Counter[str]:
+        held = Counter[str]()
+        for storage, size in sizes.items():
+            held[self._owner(storage)] += size
+        return held
 
     def _in_the_way(self) -> str | None:
         """Return the largest dropped namespace, if writes need its disk space. Look only once a second."""

@@ -141,6 +141,8 @@ class Autocommit(Scope):
         transaction = self.transaction
         transaction.statement_writes = None
         has_writes = bool(transaction.writes)  # the stored result does not count
+        if transaction.writes.is_sizable:
+            result.notices += await call.check_undo_room(transaction)
         if self.key is not None:
             self.key.remember(transaction, result)
         call.work.check()

@@ -231,6 +231,7 @@ async def _commit(call: Call) -> Result:
             puts = [write for write in catalog if isinstance(write, Put) and write.key.startswith(NAMESPACE)]
             records = {put.key.removeprefix(NAMESPACE): decode(put.value, Namespace) for put in puts}
             transaction.indexes.keep({record.storage_of(name): record.indexes for name, record in records.items()})
+        notices = await call.check_undo_room(transaction) if transaction.writes.is_sizable else []
         if key is not None and transaction.writes:
             if (known := await key.outcome_by_now(transaction)) is not None:
                 call.work.saw(known.revision)
@@ -264,7 +265,7 @@ async def _commit(call: Call) -> Result:
         await transaction.indexes.save_created(transaction.created_indexes)
     if has_purged:
         await on_demand.dropped.finish_purge(call)
-    return Result(revision=outcome, committed=outcome if has_writes else 0)
+    return Result(revision=outcome, committed=outcome if has_writes else 0, notices=notices)
 
 
 async def _conflict(conflict: Conflict, transaction: Transaction, call: Call) -> errors.Error:

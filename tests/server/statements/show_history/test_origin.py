@@ -63,7 +63,7 @@ def write_in_each_way(con):
     con.executemany("UPDATE w SET n = -1 WHERE id = ?", [(2,), (3,)])
     con.execute("INSERT INTO w (n) SELECT n FROM generate_series(1, 1500) AS n")
     con.execute("DELETE FROM w WHERE id < 30 BATCHES OF 10")
-    con.execute(f"RESTORE REVISION {con.last_revision}")
+    con.execute(f"RESTORE REVISION {con.last_revision} WITH (FORCE)")
     con.executescript("TRUNCATE w; DROP TABLE w")
 
 

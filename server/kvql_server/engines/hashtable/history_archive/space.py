@@ -64,12 +64,13 @@ class Space:
                 if not self.give_way(size):
                     raise
 
-    def give_way(self, size: int, *, keeps_floors: bool = True) -> bool:
+    def give_way(self, size: int, *, keeps_floors: bool = True, keeps_commit: int = 0) -> bool:
         """Free about ``size`` bytes, and return whether any were freed. Give nothing up if a file of this size would
-        not fit even without all history above the floors."""
+        not fit even without all history above the floors. The history of the revision ``keeps_commit`` stays too."""
         with self.lock:
             volumes = self._volumes()
             kept = _floors(volumes, self._spare_bytes() // 2) if keeps_floors else set()
+            kept |= {one.file for some in volumes.values() for one in some if 0 < keeps_commit == one.last}
             above = sum(one.length for some in volumes.values() for one in some if one.file not in kept)
             if self.allowed() + above < size:
                 return False
@@ -148,8 +149,13 @@ def _floors(volumes: dict[str, Sequence[manifest.Volume]], extra_bytes: int) -> 
 
 
 def _next_to_go(volumes: dict[str, Sequence[manifest.Volume]], kept: set[str]) -> tuple[str, str] | None:
-    """Return the namespace with most history and its oldest file. Files that namespaces share come last."""
+    """Return the namespace with most history and its oldest file. Files that namespaces share come later, and those
+    with the newest commit last."""
     users = Counter(file for some in volumes.values() for file in {one.file for one in some})
     largest = sorted(volumes, key=lambda name: -sum(one.length for one in volumes[name]))
     files = [(name, one.file) for name in largest for one in volumes[name] if one.file not in kept]
-    return min(files, key=lambda chosen: users[chosen[1]] > 1, default=None)
+    listed = [one for some in volumes.values() for one in some]
+    newest = max([one.last for one in listed], default=0)
+    # a bulk commit has no revision until its history is written
+    protected = {one.file for one in listed if not one.last} or {one.file for one in listed if one.last == newest}
+    return min(files, key=lambda chosen: (chosen[1] in protected, users[chosen[1]] > 1), default=None)

@@ -63,6 +63,9 @@ class Runner(Protocol):
     async def free_spare(self, size: int, pause: base.Pause) -> None:
         """See ``admin_interface.Archiving``."""
 
+    async def free_space(self, size: int, pause: base.Pause) -> None:
+        """See ``admin_interface.Archiving``."""
+
     async def finish_purge(self, pause: base.Pause) -> None:
         """See ``admin_interface.Rewriting``."""
 

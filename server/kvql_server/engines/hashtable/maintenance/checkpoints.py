@@ -81,6 +81,9 @@ class CheckpointRunner:
     async def free_spare(self, size: int, pause: base.Pause) -> None:
         """Do nothing: there is no spare space."""
 
+    async def free_space(self, size: int, pause: base.Pause) -> None:
+        """Do nothing: there are no layers."""
+
     async def finish_purge(self, pause: base.Pause) -> None:
         """Do nothing: the size of the next checkpoint is not known."""
 

@@ -467,12 +467,17 @@ class ProgramRunner:
 
     async def free_spare(self, size: int, pause: base.Pause) -> None:
         """See ``admin_interface.Archiving``."""
-        if self._saver.wal.log.is_in_group or not self._saver.is_crowded(size):
+        if self._saver.is_crowded(size):
+            await self.free_space(0, pause)
+
+    async def free_space(self, size: int, pause: base.Pause) -> None:
+        """See ``admin_interface.Archiving``."""
+        if self._saver.wal.log.is_in_group:
             return
         with self.optional():
             self._saver.check_whole()
             with self._access.changing(saves=True, waits=True):
-                merges.free_spare(self._saver)
+                merges.free_spare(self._saver, size)
 
     async def finish_purge(self, pause: base.Pause) -> None:
         """Do nothing: a program erases at the end of the statement, and reports a failure then."""

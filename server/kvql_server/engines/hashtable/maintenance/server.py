@@ -77,6 +77,7 @@ class ServerRunner:
         self._vacuumed_until = 0
         """Until this steady time, a VACUUM at the same revision need not repeat the work of the last one."""
         # The jobs that free space for waiting requests have numbers: the last one that is wanted, begun and ended.
+        self._wanted_bytes = 0
         self._freeings_wanted = 0
         self._freeings_begun = 0
         self._freeings_ended = 0
@@ -186,7 +187,9 @@ class ServerRunner:
         self._freeings_ended = self._freeings_begun  # the worker is idle
         if self._freeings_wanted > self._freeings_begun:
             self._freeings_begun += 1
-            return partial(merges.free_spare, self._saver)
+            size = self._wanted_bytes
+            self._wanted_bytes = 0
+            return partial(merges.free_spare, self._saver, size)
         if self._index_jobs:
             return self._index_jobs[0]
         steady = self._clock.steady()
@@ -359,6 +362,12 @@ class ServerRunner:
     async def free_spare(self, size: int, pause: base.Pause) -> None:
         """See ``admin_interface.Archiving``."""
         if self._store.threads.may_wait and self._saver.is_crowded(size):
+            await self._free_space(pause)
+
+    async def free_space(self, size: int, pause: base.Pause) -> None:
+        """See ``admin_interface.Archiving``."""
+        if self._store.threads.may_wait:
+            self._wanted_bytes = max(self._wanted_bytes, size)
             await self._free_space(pause)
 
     async def _free_space(self, pause: base.Pause) -> None:

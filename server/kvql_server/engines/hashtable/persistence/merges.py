@@ -101,7 +101,7 @@ def merge_after(saver: LayerSaver, saved: int, budget: int, archived: int = 0, l
 def keep_room(saver: LayerSaver) -> None:
     """Let history give way to merges. Without them, dead rows would fill the disk."""
     if (missing := saver.merger.missing_bytes(saver.stack)) > 0:
-        saver.keeper.space.give_way(missing)
+        saver.keeper.space.give_way(missing, keeps_commit=saver.store.revision)
 
 
 def free_space(saver: LayerSaver, size: int) -> None:
@@ -112,8 +112,8 @@ def free_space(saver: LayerSaver, size: int) -> None:
             break
 
 
-def free_spare(saver: LayerSaver) -> None:
-    """Return the spare space that the log has taken: save the log, and remove the rows that it has replaced."""
+def free_spare(saver: LayerSaver, size: int = 0) -> None:
+    """Save the log and remove the rows that it has replaced, to free the spare space and ``size`` more bytes."""
     log_bytes = saver.unsavable_bytes = saver.measure_log()
     _give_up_floors(saver)
     # a save that may use all the spare space also puts history there, so allow that only if it is necessary
@@ -122,7 +122,7 @@ def free_spare(saver: LayerSaver) -> None:
     saver.unsavable_bytes = 0
     saver.release_replaced()
     keep_room(saver)
-    free_space(saver, 0)
+    free_space(saver, size)
     _give_up_floors(saver)
 
 

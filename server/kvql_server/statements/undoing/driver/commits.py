@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Iterable
 from contextlib import AbstractContextManager, closing
 from itertools import compress
+from operator import itemgetter
 from typing import Final
 
 from kvql import errors
@@ -141,7 +142,7 @@ class Commits:
         if self.lacks_definitions:
             await self._check_same_definitions()
         if 1 not in self._found:
-            raise self.unknown()
+            raise await self._without_history(existed.values())
         await self._leave_out_lost(existed, defines=defines)
         await self._find_needed_names()
         await erased.last(transaction)
@@ -188,7 +189,7 @@ class Commits:
                 continue
             names = {one.name for catalog in self.catalogs if (one := catalog.stored(relation.id))}
             if storage in self._storages or await self._may_have_written(relation, names, gaps):
-                reasons.append(f"the history of {self.title_of(relation)} does not go back that far")
+                reasons.append(await self._lack_of(relation))
                 movers |= self._movers(storage, names, has_gaps=may_have_gaps)
                 self.written = [id for id in self.written if id != relation.id]
             elif gaps:
@@ -328,6 +329,32 @@ class Commits:
                     self.notices.append(Notice(f"skipped {self.title}: an erased table can't be restored"))
                     return
         raise self.unknown()
+
+    async def _without_history(self, relations: Iterable[Relation]) -> Error:
+        """Return the error for commits that no history has. Name the table whose history ends closest after them."""
+        engine = self.call.engine
+        ends = []
+        for relation in relations:
+            oldest, _ = await engine.find_oldest(relation.storage)
+            keeps_history = all(retention.of(relation.record, engine.history_defaults))
+            if keeps_history and self.may_read(relation) and oldest > max(self.before, relation.record.since):
+                ends.append((oldest, relation))
+        if not ends:
+            return self.unknown()
+        _, relation = min(ends, key=itemgetter(0))
+        return self.missing(await self._lack_of(relation), f"you can restore older data from a backup; {_LIST}")
+
+    async def _lack_of(self, relation: Relation) -> str:
+        """Say that the history of a table ends after the commits, and why."""
+        engine = self.call.engine
+        lack = f"the history of {self.title_of(relation)} does not go back that far"
+        _, ended_at = await engine.find_oldest(relation.storage)
+        keep_us, bytes_max = retention.of(relation.record, engine.history_defaults)
+        if ended_at is None or not (keep_us and bytes_max and self.may_read(relation)):
+            return lack
+        if ended_at <= self.transaction.time - keep_us:
+            return f"{lack}, because its retention period has passed"
+        return f"{lack}, because it was discarded early; this happens when the disk, max_bytes or history_bytes is full"
 
     def unknown(self) -> Error:
         hint = f"users, grants and purged data cannot be restored; {_LIST}"
