@@ -114,6 +114,8 @@ class Reason:
     """An undo left out changes that an earlier undo had reverted."""
     CHANGES_CANCEL_OUT: Final = "changes_cancel_out"
     """A diff of several commits may leave out changes, because one commit reversed those of another."""
+    EXPIRY_CHANGES: Final = "expiry_changes"
+    """A DRY RUN would change expiry times, which its rows don't show."""
     HISTORY_FULL: Final = "history_full"
     """A limited user's commit would push earlier commits out of the history."""
     INVALID_TIME: Final = "invalid_time"

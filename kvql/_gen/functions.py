@@ -247,6 +247,7 @@ FUNCTIONS: tuple[tuple[str, str, int, int | None, bool], ...] = (
     ('overlaps', 'scalar', 4, 4, False),
     ('overlay', 'scalar', 3, 4, False),
     ('parse_ident', 'scalar', 1, 2, False),
+    ('partly_undone', 'scalar', 0, 0, False),
     ('percent_rank', 'window', 0, 0, False),
     ('percentile_cont', 'aggregate', 2, 2, False),
     ('percentile_disc', 'aggregate', 2, 2, False),

@@ -270,6 +270,7 @@ TOPICS: tuple[tuple[str, tuple[str, ...], str, str, tuple[str, ...]], ...] = (
     ('function', ('enum_last',), 'enum_last(x)', "Returns the enum's last label.", ()),
     ('function', ('enum_range',), 'enum_range(x [, y])', "Returns the enum's labels in order, or those from x to y. enum_range('m'::size, NULL) gives m and all later labels.", ()),
     ('function', ('affected_by',), 'affected_by(revision [, last])', 'Returns true for commits that read a value changed by revision, or by another affected commit. Pass last to check a range of revisions. See Commits that read a wrong value.', ()),
+    ('function', ('partly_undone',), 'partly_undone()', 'Returns true for commits of which RESTORE REVISION has reverted some changes, but not all. See Repeating an undo.', ()),
     ('function', ('same_call',), 'same_call(revision)', 'Returns true for revision, and for the other commits of the update, executemany, IMPORT or statement with BATCHES that made it. See Undoing a bulk call.', ()),
     ('function', ('undone',), 'undone()', 'Returns true for commits that RESTORE REVISION has completely reverted, unless that undo was itself reverted. See Repeating an undo.', ()),
     ('function', ('unreviewed',), 'unreviewed()', "Returns true for commits by a user with max_unreviewed_rows that no administrator has accepted yet. See Reviewing a user's work.", ()),

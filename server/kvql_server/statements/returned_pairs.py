@@ -123,4 +123,5 @@ class ExpiryChanges:
 
     def notices(self) -> list[Notice]:
         hint = "to see the changes, run the statement in a transaction, then SHOW DIFF VERBOSE TRANSACTION and ROLLBACK"
-        return [Notice(f"{counted(self._count, 'expiry time')} would change", hint)] if self._count else []
+        notice = Notice(f"{counted(self._count, 'expiry time')} would change", hint)
+        return [notice.about(reason=errors.Reason.EXPIRY_CHANGES)] if self._count else []

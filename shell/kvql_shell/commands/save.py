@@ -35,7 +35,7 @@ _QUERIES: Final = (ast.Select, ast.Get, ast.Describe, ast.ShowDiff, ast.ShowHist
 _WRITES: Final = (ast.Insert, ast.Update, ast.Delete, ast.Merge)
 _HISTORY_COLUMNS: Final = frozenset({"revision", "session"})
 _HISTORY_FUNCTIONS: Final = frozenset(
-    {"affected_by", "same_call", "undone", "unreviewed", "pg_cancel_backend", "pg_terminate_backend"}
+    {"affected_by", "same_call", "undone", "partly_undone", "unreviewed", "pg_cancel_backend", "pg_terminate_backend"}
 )
 
 

@@ -74,8 +74,14 @@ def _number_columns(file: DataFile, namespace: str) -> pb.Input:
 class Opened:
     """A file whose rows are the pairs of a namespace, in the store in memory of ``client``."""
 
-    def __init__(self, path: str, client: Client, output: Output, *, is_strict: bool = False) -> None:
-        """Read the file, and print the notices about it. Raise ``Misuse`` if it is not a data file."""
+    def __init__(
+        self, path: str, client: Client, output: Output, *, is_strict: bool = False, takes_clauses: bool = True
+    ) -> None:
+        """Read the file, and print the notices about it. Raise ``Misuse`` if it is not a data file.
+
+        ``takes_clauses`` is false for the console, whose statements can't read the file again with other options.
+        """
+        self._takes_clauses = takes_clauses
         self.path = path
         self._client = client
         self._is_strict = is_strict
@@ -115,6 +121,7 @@ class Opened:
         if source.is_pipe:  # its copy was read with FORMAT, so the reader did not know of the guess
             notices += formats.doubts(source, as_given, form, False, lambda: self._columns)
         notices = [notice._replace(hint=self._with_source(notice.hint)) for notice in notices]
+        self.notices = notices
         for notice in notices:
             output.notice(notice)
         output.file_notices.of_target = self._statement_notices
@@ -218,11 +225,13 @@ class Opened:
 
     def _with_source(self, hint: str | None) -> str | None:
         """Show where to write the options that a hint suggests, because the target itself can't have any."""
+        if clauses_in(hint) and not self._takes_clauses:
+            return f"{hint}; to use such a clause, run kvql ui :memory: and drop the file on the page"
         return in_source(hint, ast.File(ast.Literal(self.path)), prefix="FROM ")
 
     def _as_query_hint(self, hint: str | None) -> str | None:
         """Do the same for an error that keeps the file from opening."""
-        suffix = " in a query on kvql :memory:" if clauses_in(hint) else ""
+        suffix = " in a query on kvql :memory:" if clauses_in(hint) and self._takes_clauses else ""
         return hint and f"{self._with_source(hint)}{suffix}"
 
     def report_changes(self, output: Output) -> None:

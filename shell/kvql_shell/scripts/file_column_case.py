@@ -10,10 +10,15 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from kvql.language.names import CLOCKS, RESERVED, part
+from kvql.language.names import CLOCKS, RESERVED, VALUE, part
 from kvql.v1 import kvql_pb2 as pb
 
 _OF_WRITES: Final = ("old", "new", "excluded")
+_OF_NUMBERS: Final = frozenset({
+    "sum", "avg", "min", "max", "median", "stddev", "stddev_pop", "stddev_samp", "variance", "var_pop", "var_samp",
+    "abs", "round", "floor", "ceil", "sqrt",
+})  # fmt: skip
+"""Functions that make no sense for a whole row. As their argument, ``value`` can only mean a column with that name."""
 _JOINS: Final = (pb.Source.INNER, pb.Source.LEFT, pb.Source.RIGHT, pb.Source.FULL)
 _WITH_TABLES: Final = (
     pb.SelectCommand, pb.Join, pb.UpdateRowsCommand, pb.DeleteRowsCommand, pb.InsertCommand, pb.MergeCommand,
@@ -34,6 +39,7 @@ class Spelling:
 
     def __init__(self, namespace: str, columns: Sequence[str]) -> None:
         self._namespace = namespace
+        self._has_value_column = VALUE in columns and len(columns) > 1
         counts = Counter(map(str.lower, columns))
         self._columns = {
             name.lower(): name
@@ -54,6 +60,8 @@ class Spelling:
         # an alias of the result may hide a field, so only its own expression is sure to mean the column
         aliases = [one for one in parts if isinstance(one, pb.Projection) and one.aliased]
         hiding = {one.name.lower() for one in aliases if not self._mentions(one.expression, one.name)}
+        if request.queries:  # a subquery may return a column of its own that is called value
+            hiding.add(VALUE)
         for one in parts:
             if isinstance(one, pb.Expression):
                 self._respell(one, qualifiers, None if others else hiding)
@@ -67,10 +75,15 @@ class Spelling:
         return name.lower() in map(str.lower, expression.names)
 
     def _respell(self, expression: pb.Expression, qualifiers: set[str], hiding: set[str] | None) -> None:
-        for step in expression.steps:
+        for at, step in enumerate(expression.steps):
             if step.op == pb.OP_COLUMN:
                 written = expression.names[step.argument : step.argument + step.arity]
-                if (path := self._path(written, qualifiers, hiding)) != written:
+                path = self._path(written, qualifiers, hiding)
+                is_value = self._has_value_column and path == [VALUE] and hiding is not None and VALUE not in hiding
+                if is_value and _is_number_argument(expression, at):
+                    path = [VALUE, VALUE]
+                    step.arity = len(path)
+                if path != written:
                     step.argument = len(expression.names)  # other steps may share the old names
                     expression.names.extend(path)
 
@@ -82,6 +95,12 @@ class Spelling:
             column = self._columns.get(path[at].lower())
             path[at] = path[at] if column is None else part(column)
         return path
+
+
+def _is_number_argument(expression: pb.Expression, at: int) -> bool:
+    """Return whether a step is the only argument of one of the functions in ``_OF_NUMBERS``."""
+    calls = [step for step in expression.steps[at + 1 : at + 2] if step.op == pb.OP_CALL and step.arity == 1]
+    return any(expression.names[call.argument].lower() in _OF_NUMBERS for call in calls)
 
 
 def _target_of(request: pb.Request) -> str:

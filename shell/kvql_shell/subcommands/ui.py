@@ -33,10 +33,13 @@ def server(port: int) -> Callable[..., None]:
 def run(serve: Callable[..., None], session: Session, file: str | None, output: Output, *, opens: bool) -> int:
     """Serve the console until Ctrl-C. ``file`` is a data file to read into the store first."""
     name, is_first = redact(session.access.target.text), True
+    notices = []
     if file is not None:
-        session.file = Opened(file, session.client, output)
-        for notice in session.file.column_notices():
+        session.file = Opened(file, session.client, output, takes_clauses=False)
+        of_columns = session.file.column_notices()
+        for notice in of_columns:
             output.notice(notice)
+        notices = [*session.file.notices, *of_columns]
         output.info(f"{session.file.banner}; changes are not saved to the file")
         name = f"{os.path.basename(file)} (in memory)"
 
@@ -50,7 +53,7 @@ def run(serve: Callable[..., None], session: Session, file: str | None, output: 
             threading.Thread(target=webbrowser.open, args=(link,), daemon=True).start()
         is_first = False
 
-    serve(session.client, name, on_link=on_link, prepare=session.file and session.file.prepared)
+    serve(session.client, name, on_link=on_link, prepare=session.file and session.file.prepared, notices=notices)
     return exits.FINE
 
 

@@ -30,8 +30,8 @@ from kvql_server.request.pages import pages_of
 
 HELD_BYTES: Final = 1 << 20
 """The size up to which an answer is held back."""
-_SENT_REASONS: Final = (Reason.CHANGES_CANCEL_OUT, Reason.MEMBERS_NOT_SHOWN)
-"""The reasons of the notices that the review page has to recognize."""
+_SENT_REASONS: Final = (Reason.CHANGES_CANCEL_OUT, Reason.EXPIRY_CHANGES, Reason.MEMBERS_NOT_SHOWN)
+"""The reasons of the notices that the console has to recognize."""
 _PIECE_BYTES: Final = 1 << 17
 _EVENT: Final = '{"event":%s,"revision":%s,"key":%s,"old_value":%s,"value":%s,"by":%s}'
 _MEMBER_EVENT: Final = _EVENT[:-1] + ',"member":%s,"score":%s}'
@@ -155,7 +155,7 @@ class Results(Answer):
         if self._tells_changes and result.changes:
             end["changes"] = [one._asdict() for one in result.changes]
         if result.notices:
-            end["notices"] = list(map(_notice, result.notices))
+            end["notices"] = list(map(notice_members, result.notices))
         if self._caller.in_transaction:
             end["transaction"] = "open"
         if result.namespace:
@@ -282,7 +282,7 @@ class EventStream(Answer):
         await self._flush(more=False)
 
 
-def _notice(notice: Notice) -> dict[str, str]:
+def notice_members(notice: Notice) -> dict[str, str]:
     members = {name: text for name, text in notice._asdict().items() if text}
     if notice.reason in _SENT_REASONS:
         members["reason"] = notice.reason

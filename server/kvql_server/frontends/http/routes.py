@@ -19,7 +19,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from kvql import __version__, errors
 from kvql.hints import improve
 from kvql_server.frontends.http import assist, comparing, metrics, request_parts
-from kvql_server.frontends.http.answers import FORMATS, EventStream, Results, refusal, reply
+from kvql_server.frontends.http.answers import FORMATS, EventStream, Results, notice_members, refusal, reply
 from kvql_server.frontends.http.guard import Guard
 from kvql_server.frontends.http.imports import Imports, Upload
 from kvql_server.frontends.http.listener import Connection
@@ -221,6 +221,7 @@ class Site:
                 "store": store_access.name,
                 "namespace": store_access.namespace,
                 "version": __version__,
+                "notices": list(map(notice_members, store_access.notices)),
             }
             return reply(about | {"import_bytes_max": store_access.settings.import_bytes_max})
 

@@ -8,7 +8,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import Any, NamedTuple
 
 from kvql.errors import Error
-from kvql.result import Result
+from kvql.result import Notice, Result
 from kvql_server.executor import Work
 from kvql_server.frontends.http.listener import Connection
 from kvql_server.frontends.http.metrics import Metrics
@@ -84,6 +84,8 @@ class StoreAccess(ABC):
     """The name of the store, which the console shows."""
     namespace = ""
     """The namespace with which the console begins."""
+    notices: Sequence[Notice] = ()
+    """What the console says when it starts, such as the notices about the data file that is its store."""
     has_passwords = True
     role = "leader"
 

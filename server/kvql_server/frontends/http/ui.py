@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
@@ -16,17 +16,32 @@ from kvql_server.frontends.shared.listener import listen
 
 if TYPE_CHECKING:
     from kvql.client import Client
+    from kvql.result import Notice
 
 _CONNECTIONS_MAX: Final = 200
 
 
-def serve(client: Client, name: str, port: int, on_link: Callable[[str], None], prepare: Prepare | None = None) -> None:
+def serve(
+    client: Client,
+    name: str,
+    port: int,
+    on_link: Callable[[str], None],
+    prepare: Prepare | None = None,
+    notices: Sequence[Notice] = (),
+) -> None:
     """Serve until Ctrl-C or SIGTERM. ``on_link`` gets the first link, and a new one after each was used."""
     with contextlib.suppress(KeyboardInterrupt):
-        asyncio.run(_serve(client, name, port, on_link, prepare))
+        asyncio.run(_serve(client, name, port, on_link, prepare, notices))
 
 
-async def _serve(client: Client, name: str, port: int, on_link: Callable[[str], None], prepare: Prepare | None) -> None:
+async def _serve(
+    client: Client,
+    name: str,
+    port: int,
+    on_link: Callable[[str], None],
+    prepare: Prepare | None,
+    notices: Sequence[Notice],
+) -> None:
     try:
         sockets = listen("127.0.0.1", port)
     except OSError as e:
@@ -34,6 +49,7 @@ async def _serve(client: Client, name: str, port: int, on_link: Callable[[str], 
         raise errors.error(errors.CANNOT_CONNECT, message, hint="choose another port with --port") from None
     store_access = Connected(client, name, lambda token: on_link(f"http://127.0.0.1:{listener.port}/#token={token}"))
     store_access.prepare = prepare
+    store_access.notices = notices
     listener = HttpListener(Site(store_access), store_access.settings, sockets, None, _CONNECTIONS_MAX)
     stop = asyncio.Event()
     with contextlib.suppress(NotImplementedError):  # on Windows

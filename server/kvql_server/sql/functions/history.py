@@ -22,6 +22,7 @@ condition is translated, because that needs the history."""
 SAME_CALL: Final = "same_call"
 """The name of the function, and that of the variable with the commits that it selects for each argument."""
 UNDONE: Final = "undone"
+PARTLY_UNDONE: Final = "partly_undone"
 UNREVIEWED: Final = "unreviewed"
 COMMIT_STATES: Final = "commit_states"
 """The name of the variable in which a builder for commits has its ``CommitStates``."""
@@ -109,6 +110,11 @@ define(
 _define_state(
     UNDONE,
     "Returns true for commits that RESTORE REVISION has completely reverted, unless that undo was itself reverted. See "
+    "[Repeating an undo](undo.md#repeating-an-undo).",
+)
+_define_state(
+    PARTLY_UNDONE,
+    "Returns true for commits of which RESTORE REVISION has reverted some changes, but not all. See "
     "[Repeating an undo](undo.md#repeating-an-undo).",
 )
 _define_state(

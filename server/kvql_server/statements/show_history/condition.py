@@ -37,6 +37,7 @@ from kvql_server.sql.expressions.trees import STARS, Node, Nodes, terms_of
 from kvql_server.sql.functions.history import (
     AFFECTED_BY,
     COMMIT_STATES,
+    PARTLY_UNDONE,
     SAME_CALL,
     UNDONE,
     UNREVIEWED,
@@ -58,6 +59,7 @@ EVER: Final = range(sys.maxsize)
 _FINDERS: Final[dict[str, Callable[[Transaction, Sight, range], Awaitable[tuple[Collection[int], list[Notice]]]]]] = {
     UNREVIEWED: unreviewed.find,  # comes first, because it can narrow the range for the others
     UNDONE: undone.find_undone,
+    PARTLY_UNDONE: undone.find_partly_undone,
 }
 """For each function in ``CommitStates``, finds the commits that it selects, and any notices. The commits outside the
 given range don't matter."""

@@ -95,6 +95,14 @@ async def find_undone(transaction: Transaction, sight: Sight, revisions: range) 
     return reverted.commits, reverted.notices
 
 
+async def find_partly_undone(
+    transaction: Transaction, sight: Sight, revisions: range
+) -> tuple[Collection[int], list[Notice]]:
+    """Return the commits that ``partly_undone()`` selects."""
+    reverted = await (await Replay.read(sight, max(0, revisions.start - 1))).run()
+    return reverted.partly, []
+
+
 def is_undo(lines: str) -> bool:
     # most commits lack both, and need not be parsed
     may_be_undo = commit_statement_format.UNDOES in lines or "RESTORE" in lines

@@ -69,6 +69,19 @@ function showKeys() {
   );
 }
 
+function showLogoutFailure(error) {
+  const close = el("button", { onclick: () => made.close() }, "Close");
+  const made = dialog("dialog", "You are still logged in", message(error), el("div.bar", close));
+}
+
+function showStoreNotices(notices) {
+  if (!notices.length) return;
+  const close = el("button", { onclick: () => card.remove() }, "Dismiss");
+  const texts = notices.map((notice) => message(notice, "notice"));
+  const card = el("div.card.store-notices", el("div", { tabindex: 0 }, texts), close);
+  byId("view-query").prepend(card);
+}
+
 function onKey(event) {
   if (event.defaultPrevented || document.querySelector("dialog[open]")) return;
   // on a Mac, Alt with a key types a sign such as @ or ~
@@ -128,6 +141,7 @@ async function start() {
   const about = (store.about = await me());
   document.title = `${about.store} – KVQL`;
   fill(byId("store"), about.store);
+  showStoreNotices(about.notices);
   fill(byId("logout"), `Log out ${about.user}`).hidden = !(await health()).passwords;
   await store.read();
   const first = [...(isNew ? [] : [store.namespace]), about.namespace, store.namespaces[0]?.name].find((name) =>
@@ -164,7 +178,7 @@ byId("help").onclick = showKeys;
 byId("logout").onclick = () =>
   logOut()
     .then(forget)
-    .then(() => location.reload());
+    .then(() => location.reload(), showLogoutFailure);
 document.addEventListener("keydown", onKey);
 addEventListener("hashchange", () => {
   if (new URLSearchParams(location.hash.slice(1)).has("token")) return location.reload();

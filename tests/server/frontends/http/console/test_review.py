@@ -247,3 +247,17 @@ def test_a_partial_undo_is_not_announced_as_complete(console, admin, agent):
     confirm(console)
     expect(console["#toast"]).to_have_text("1 commit by agent partly undone")
     assert changed(admin) == [2]
+
+
+def test_an_undo_keeps_the_place_and_marks_a_partly_undone_commit(console, admin, agent):
+    update(agent, *range(1, 23))
+    agent.run("UPDATE stock SET n = -1 WHERE id > 30")
+    admin.run("UPDATE stock SET n = 7 WHERE id = 31")
+    console.press("Alt+a")
+    console.click("Show newer commits")
+    console.click("Show more of this diff")
+    expect(console[".diff ins"]).to_have_count(22 + 120)
+    console["text=Undo this"].last.click()
+    confirm(console)
+    expect(console[".partly-undone"]).to_be_in_viewport()
+    expect(console[".diff ins"]).to_have_count(22 + 120)

@@ -38,8 +38,10 @@ export function isSecret(text) {
   return /password|#token=|\beyJ[\w-]+\.[\w-]+\./i.test(text) || own.some((token) => text.includes(token));
 }
 
+/** Ends the login. If that fails, the server still accepts the tokens, so they are kept for another attempt. */
 export async function logOut() {
-  await request("v1/logout", { method: "POST" }).catch(() => {});
+  const response = await request("v1/logout", { method: "POST" });
+  if (!response.ok && response.status !== 401) await read(response);
   sessionStorage.clear();
 }
 
@@ -196,6 +198,17 @@ export async function query(text, { params, namespace, signal, onRows, most = RO
     throw lost(new Error());
   } catch (error) {
     throw Object.assign(error.name === "SyntaxError" ? lost(error) : error, { results });
+  }
+}
+
+export const MAY_BE_COMMITTED = "the change may have been committed; check before you retry";
+
+/** Does the same as `query` for a change. If its reply is lost, the Failure says that it may have taken effect. */
+export async function commit(text, options) {
+  try {
+    return await query(text, options);
+  } catch (error) {
+    throw error.sqlstate === LOST.sqlstate ? Object.assign(error, { hint: MAY_BE_COMMITTED }) : error;
   }
 }
 

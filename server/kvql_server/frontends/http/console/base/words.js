@@ -41,6 +41,17 @@ export function quoted(name) {
   return /^[a-z_]\w*$/i.test(name) && !KEYWORDS.has(name.toLowerCase()) ? name : `"${name.replaceAll('"', '""')}"`;
 }
 
+/** Returns the names of columns, with a number after each repeated one. */
+export function uniqueNames(columns) {
+  const names = [];
+  for (const { name } of columns) {
+    let free = name;
+    for (let n = 2; names.includes(free); n++) free = `${name}_${n}`;
+    names.push(free);
+  }
+  return names;
+}
+
 /** Returns the expression for a field of the value. */
 export const field = (name) => (/^(key|value)$/i.test(name) ? `value.${name}` : quoted(name));
 

@@ -2,6 +2,7 @@
 
 import { el } from "../base/dom.js";
 import { jsonOf, textOf } from "../base/values.js";
+import { uniqueNames } from "../base/words.js";
 
 /** The texts that a spreadsheet would run, as in kvql/files/formulas.py. */
 const FORMULA = /^(?![0-9 +\-.,()]*$)'*[=+\-@\t\r\n＝＋－＠]/;
@@ -20,12 +21,7 @@ export function saveCsv(name, { names, shown }, rows) {
 
 /** Saves the columns of the result, so that each JSON value stays whole. */
 export function saveJson(name, { result }, rows) {
-  const names = [];
-  for (const column of result.columns) {
-    let free = column.name;
-    for (let n = 2; names.includes(free); n++) free = `${column.name}_${n}`;
-    names.push(free);
-  }
+  const names = uniqueNames(result.columns);
   const object = (row) => `{${names.map((one, at) => `${JSON.stringify(one)}: ${jsonOf(row[at])}`).join(", ")}}`;
   save(`${name}.json`, "application/json", [
     "[",

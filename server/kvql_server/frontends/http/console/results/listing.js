@@ -1,7 +1,7 @@
 // Writes the queries that filter, sort and page a namespace or another query, so that the store works on all rows.
 
 import { literal } from "../base/values.js";
-import { quoted } from "../base/words.js";
+import { quoted, uniqueNames } from "../base/words.js";
 
 export const PAGE = 1000;
 
@@ -17,21 +17,32 @@ export class Listing {
   key = null;
   /** Whether the last column is the key of a table's row, which only serves to find the row again. */
   hidesKey = false;
+  /** The expressions that the pattern is matched against, if the key is not what the user sees. */
+  searched = null;
+  /** Unique names for the columns, if the query gives several the same one. */
+  aliases = null;
 
   constructor(fields) {
     Object.assign(this, fields);
   }
 
   /** `shape` comes from `store.shapeOf`. */
-  static ofNamespace(name, { key, fields, isView, isKeyed }) {
+  static ofNamespace(name, { key, fields, naming, isView, isKeyed }) {
     const last = key === "key" ? key : `${key} AS ${quoted(key)}`;
     if (isView) return new Listing({ source: quoted(name) });
     const listing = new Listing({ source: quoted(name), namespace: name, key });
-    return fields.length ? listing.with({ columns: `*, ${last}`, hidesKey: isKeyed }) : listing;
+    // the key of a row pads its numbers with zeros, but only the key has all parts of a composite primary key
+    const searched = isKeyed
+      ? [...naming.map((one) => `${quoted(one)}::text`), ...(naming.length > 1 ? [key] : [])]
+      : null;
+    return fields.length ? listing.with({ columns: `*, ${last}`, hidesKey: isKeyed, searched }) : listing;
   }
 
-  static ofQuery(text, namespace) {
-    return new Listing({ source: `(\n${text}\n) AS result`, namespace, key: namespace && "key" });
+  static ofQuery(text, namespace, columns) {
+    const names = uniqueNames(columns);
+    const aliases = names.some((name, at) => name !== columns[at].name) ? names : null;
+    const source = `(\n${text}\n) AS result${aliases ? ` (${aliases.map(quoted).join(", ")})` : ""}`;
+    return new Listing({ source, aliases, namespace, key: namespace && "key" });
   }
 
   /** Returns a changed copy, which begins at the first page. */
@@ -51,7 +62,9 @@ export class Listing {
       .replace(/[\\%_]/g, "\\$&")
       .replaceAll("*", "%")
       .replaceAll("?", "_");
-    const keys = like ? [`${this.key} LIKE ${literal(/[*?]/.test(this.pattern) ? like : `%${like}%`)}`] : [];
+    const pattern = literal(/[*?]/.test(this.pattern) ? like : `%${like}%`);
+    const tests = (this.searched ?? [this.key]).map((one) => `${one} LIKE ${pattern}`);
+    const keys = like ? [tests.length > 1 ? `(${tests.join(" OR ")})` : tests[0]] : [];
     const conditions = [...keys, ...this.conditions].join(" AND ");
     return `FROM ${this.source}${conditions && `\nWHERE ${conditions}`}`;
   }

@@ -46,7 +46,10 @@ export function showGrowing(results) {
 /** Shows the results of a run that has ended, and its error if it has one. */
 export function showResults(results, { error, seconds }) {
   const notices = results.flatMap((result) => result.notices ?? []).slice(0, NOTICES_MAX);
-  const writes = results.filter(({ columns }) => !columns);
+  const writes = results.filter(({ columns, isRolledBack }) => !columns && !isRolledBack);
+  const rolledBack = results.filter(({ isRolledBack }) => isRolledBack).length;
+  if (rolledBack)
+    notices.push({ message: `${counted(rolledBack, "write")} ${rolledBack === 1 ? "was" : "were"} rolled back` });
   const changes = changesOf(writes);
   const noun = store.nounOf(writes);
   if (changes.length > 1 && !error) notices.push({ message: `changed ${noun}s: ${described(changes)}` });
@@ -68,7 +71,11 @@ export function showResults(results, { error, seconds }) {
     el("button", { title: "Show this statement's result", onclick: () => show(result) }, results.indexOf(result) + 1);
   fill(byId("which"), tables.map(tab)).hidden = tables.length < 2;
   show(tables.at(-1));
-  if (!tables.length) fill(byId("nothing"), !error && el("b", changed ? `${counted(changed, noun)} changed` : "Done"));
+  if (!tables.length)
+    fill(
+      byId("nothing"),
+      !error && el("b", changed ? `${counted(changed, noun)} changed` : rolledBack ? "Rolled back" : "Done"),
+    );
 }
 
 /** Shows a text in place of results. */
@@ -107,7 +114,12 @@ function arrange() {
 }
 
 function filter(row, at, keeps = true) {
-  if (view.result.listing) actions.list(view.result.listing.filtered(view.sheet.expressions[at], row[at], keeps));
+  const { listing } = view.result;
+  // the table may have sorted the rows itself, in which case the listing doesn't know the order
+  if (listing)
+    actions.list(
+      listing.with({ sort: table.sort ?? listing.sort }).filtered(view.sheet.expressions[at], row[at], keeps),
+    );
 }
 
 function sort(at, way) {
@@ -144,6 +156,7 @@ async function inspect(row, at, opens) {
   fill(byId("inspector"), el("div.bar", title, close), filters, listing?.key && pair, values);
   view.hasRow = true;
   arrange();
+  if (opens) byId("inspector").scrollIntoView({ block: "nearest" }); // on a phone, it is below the table
   if (!listing?.key) return;
   const key = row[view.sheet.expressions.indexOf(listing.key)];
   if (!opens) await sleep(100); // an arrow may be held down

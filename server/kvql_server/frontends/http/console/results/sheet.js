@@ -26,7 +26,9 @@ export class Sheet {
     this.rows = [];
     this.names = result.columns.map(({ name }) => name);
     /** For each column, how a query on the same source names it. */
-    this.expressions = this.names.map((name) => (name === result.listing?.key ? name : quoted(name)));
+    this.expressions = (result.listing?.aliases ?? this.names).map((name) =>
+      name === result.listing?.key ? name : quoted(name),
+    );
     /** The positions of the columns that are shown. */
     this.shown = [...this.names.keys()];
     if (result.listing?.hidesKey && !isSaved) this.shown.pop();

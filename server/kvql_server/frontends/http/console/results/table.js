@@ -45,6 +45,12 @@ export class Table {
     return this.#order ?? this.#sheet.rows;
   }
 
+  /** The order of the rows in the form of `Listing.sort`, or null. */
+  get sort() {
+    const by = this.#sort && this.#sheet.expressions[this.#sheet.shown[this.#sort.column]];
+    return by ? { by, way: this.#sort.way } : null;
+  }
+
   get firstNumber() {
     return (this.#sheet.result.listing?.page ?? 0) * PAGE + 1;
   }

@@ -62,17 +62,19 @@ export function titleOf(shape, key, ...values) {
 
 /**
  * Returns a list item for an event such as UPDATE. `aside` stands at the end of its first line. The server compares the
- * values, unless `known` has its answer already.
+ * values, unless `known` has its answer already. `expiry` is a row of a diff about the pair's expiry time.
  */
-export function change(event, key, before, after, aside, known) {
+export function change(event, key, before, after, aside, known, expiry) {
   const colour = COLOURS[event] ?? "changed";
   const item = el("li", el("div.title", badgeOf(event), el("span.key.cut", { title: key }, key), aside));
   const note = (text) => item.append(el("div.difference.muted", text));
-  const showWhole = () => item.append(line([event, null, before, after]));
+  const showWhole = () =>
+    item.append(...[[event, null, before, after], expiry].filter(Boolean).map((row) => line(row)));
   const show = ({ rows, row_count: count }) => {
     item.append(...rows.map((row) => line(row)));
     if (count > rows.length) note(`and ${count - rows.length} more fields`);
-    if (!count) note(isSummary(before) && !known ? "members or expiry changed" : "the value is unchanged");
+    if (expiry) item.append(line(expiry));
+    else if (!count) note(isSummary(before) && !known ? "members or expiry changed" : "the value is unchanged");
   };
   if (known) show(known);
   else if (colour !== "changed" || before === undefined) showWhole();

@@ -22,6 +22,8 @@ export class CommitDiff {
   element = el("div.diff");
   /** False if rows were left out, changes were shortened, or the diff couldn't be read. */
   isComplete = false;
+  /** The factor by which the user has raised the limits. */
+  scale = 1;
   #revision;
 
   constructor(revision) {
@@ -30,6 +32,7 @@ export class CommitDiff {
 
   /** Reads and draws the diff. An error is shown in its place, so that the other commits can still be reviewed. */
   async load(signal, scale = 1) {
+    this.scale = scale;
     const rowsMax = ROWS * scale;
     const charactersMax = CHARACTERS * scale;
     let result;

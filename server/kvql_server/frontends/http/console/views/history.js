@@ -1,16 +1,14 @@
 // Shows the commits of a namespace on a slider, what each has changed, and how its state differs from that of now.
 
-import { differences, query, rows } from "../base/api.js";
+import { commit, rows } from "../base/api.js";
 import { byId, el, fill, latest, message, sleep, toast } from "../base/dom.js";
 import { store } from "../base/store.js";
-import { timeOf } from "../base/values.js";
+import { literal, timeOf } from "../base/values.js";
 import { counted, cut, number, quoted, when } from "../base/words.js";
-import { change, isSummary, titleOf } from "./changes.js";
+import { changesIn, changesSince } from "./comparison.js";
 import { confirmChanges } from "./preview.js";
 
 const COMMITS_MAX = 200;
-const MEMBERS_MAX = 12;
-const SHOWN_MAX = 50;
 const view = byId("view-history");
 const [reload, recompare] = [latest(), latest()];
 
@@ -45,10 +43,7 @@ async function commitsOf(name, signal) {
     comment,
     count,
   }));
-  if (found.length < COMMITS_MAX) {
-    if (oldest) commits.push({ revision: oldest, count: 0 });
-    else if (found.length) commits.at(-1).isFirst = true;
-  }
+  if (found.length < COMMITS_MAX && oldest) commits.push({ revision: oldest, count: 0 });
   return commits.reverse();
 }
 
@@ -84,7 +79,7 @@ function drawHistory(namespace, commits) {
   );
 
   async function select(at) {
-    const [signal, { revision, time, by, comment, count, isFirst }] = [recompare(), commits[at]];
+    const [signal, { revision, time, by, comment, count }] = [recompare(), commits[at]];
     slider.value = at;
     slider.setAttribute("aria-valuetext", `revision ${revision}`);
     marks.forEach((mark, n) => (mark.className = n === at ? "chosen" : n > at ? "later" : ""));
@@ -100,12 +95,22 @@ function drawHistory(namespace, commits) {
     const back = (key) =>
       el("button", { "aria-label": `Restore ${key}`, onclick: () => restore(namespace, revision, key) }, "Restore");
     const [own, later] = await Promise.all([
-      count ? compare(namespace, revision - 1, revision, { signal, isFirst }) : { items: [] },
-      compare(namespace, revision, null, { signal, aside: back }),
+      count ? changesIn(namespace, revision, { signal }) : { items: [] },
+      changesSince(namespace, revision, { signal, aside: back }),
     ]);
     if (signal.aborted) return;
-    drawChanges(made, "Changed by this commit", own, "This commit is no longer in the history.");
-    drawChanges(since, "Changed since then", later, "This is the current state.");
+    drawChanges(
+      made,
+      "Changed by this commit",
+      own,
+      count ? "This commit left the data as it was." : "This commit is no longer in the history.",
+    );
+    drawChanges(
+      since,
+      "Changed since then",
+      later,
+      later.hasDefinitions ? "Only the definition has changed." : "This is the current state.",
+    );
     restoreAll.disabled = !later.items.length && !later.more;
     view.setAttribute("aria-busy", false);
   }
@@ -127,49 +132,6 @@ function drawHistory(namespace, commits) {
   return select(commits.length - 1);
 }
 
-/** Returns the differences between two revisions, for the first keys that have changed. `to` is null for now. */
-export async function compare(namespace, from, to, { signal, isFirst, aside }) {
-  const name = quoted(namespace);
-  const changed = `FROM HISTORY OF ${name} WHERE key.revision > ${from}${to ? ` AND key.revision <= ${to}` : ""}`;
-  try {
-    const shape = await store.shapeOf(namespace);
-    const listed = await query(
-      `SELECT count(DISTINCT ${shape.key}) ${changed}; SELECT DISTINCT ${shape.key} ${changed} LIMIT ${SHOWN_MAX}`,
-      { signal },
-    );
-    const keys = listed[1].rows.flat();
-    const state = async (revision) => {
-      const text = `SELECT ${shape.key}, ${shape.value} FROM ${stateOf(name, revision)} WHERE ${shape.key} IN (${keys.map(() => "?")})`;
-      return new Map(keys.length ? await rows(text, { params: keys, signal }) : []);
-    };
-    const [before, after] = await Promise.all([isFirst ? new Map() : state(from), state(to)]);
-    const found = new Map();
-    const kept = keys.filter((key) => before.has(key) && after.has(key));
-    for (const key of kept.filter((one) => isSummary(before.get(one))))
-      found.set(key, await changedMembers(name, from, to, key, signal));
-    const compareValues = async (key) => found.set(key, await differences(before.get(key), after.get(key)));
-    await Promise.all(kept.filter((key) => !found.has(key)).map(compareValues));
-    const different = keys.filter((key) => to || before.has(key) !== after.has(key) || found.get(key)?.row_count);
-    const event = (key) => (!after.has(key) ? "DELETE" : before.has(key) ? "UPDATE" : "PUT");
-    const items = different.map((key) => {
-      const title = titleOf(shape, key, after.get(key), before.get(key));
-      return change(event(key), title, before.get(key), after.get(key), aside?.(key), found.get(key));
-    });
-    return { items, more: listed[0].rows[0][0] - keys.length, noun: store.noun(namespace) };
-  } catch (error) {
-    return { items: [], error };
-  }
-}
-
-const stateOf = (name, revision) => (revision === null ? name : `${name} AS OF REVISION ${revision}`);
-
-/** Does the same as `differences` for a collection, whose value is only a summary. */
-async function changedMembers(name, from, to, key, signal) {
-  const text = `SHOW DIFF FROM ${stateOf(name, from)} TO ${stateOf(name, to)} LIKE ?`;
-  const [result] = await query(text, { params: [key.replace(/[%_\\]/g, "\\$&")], signal, most: MEMBERS_MAX });
-  return { ...result, rows: result.rows.map(([event, , , ...cells]) => [event, ...cells]) };
-}
-
 function drawChanges(card, title, { items, more = 0, noun, error }, nothing) {
   const list = el(
     "ol.changes",
@@ -187,11 +149,10 @@ function drawChanges(card, title, { items, more = 0, noun, error }, nothing) {
 
 async function restore(namespace, revision, key) {
   const shape = await store.shapeOf(namespace);
-  const text = `RESTORE FROM ${quoted(namespace)} ${key === undefined ? "" : `WHERE ${shape.key} = ? `}AS OF REVISION ${revision}`;
-  const options = { params: key === undefined ? [] : [key] };
+  const text = `RESTORE FROM ${quoted(namespace)} ${key === undefined ? "" : `WHERE ${shape.key} = ${literal(key)} `}AS OF REVISION ${revision}`;
   try {
-    if (!(await confirmChanges([{ text, writes: true, dry_run: true }], options))) return;
-    toast(`${counted((await query(text, options))[0].row_count, store.noun(namespace))} restored`);
+    if (!(await confirmChanges([{ text, writes: true, dry_run: true }], {}))) return;
+    toast(`${counted((await commit(text))[0].row_count, store.noun(namespace))} restored`);
     await store.written();
     await showHistory();
   } catch (error) {

@@ -1,6 +1,6 @@
 // Edits, adds, deletes and expires a pair. Each change is a statement that the user sees, with its dry run.
 
-import { Failure, query, rows } from "../base/api.js";
+import { commit, Failure, rows } from "../base/api.js";
 import { pairsIn } from "../base/counts.js";
 import { dialog, el, fill, message, toast } from "../base/dom.js";
 import { store } from "../base/store.js";
@@ -137,12 +137,17 @@ function ask(title, inputs, statement, onChanged) {
   form.querySelector("input:enabled, textarea:enabled, .cm-content")?.focus();
 }
 
+/** Whether a change is being previewed or applied, so that a double click doesn't start another. */
+let isBusy = false;
+
 async function carryOut(text, problem, onChanged) {
+  if (isBusy) return;
+  isBusy = true;
   fill(problem);
   try {
     if (!(await confirmChanges([{ text, writes: true, dry_run: true }], {}, { showsText: true, ifNone: changed() })))
       return;
-    const results = await query(text);
+    const results = await commit(text);
     if (!results[0].row_count) throw new Failure(changed());
     const done = `${counted(pairsIn(results), store.nounOf(results))} changed`;
     remember(text, store.namespace, done);
@@ -151,5 +156,7 @@ async function carryOut(text, problem, onChanged) {
     onChanged();
   } catch (error) {
     fill(problem, message(error));
+  } finally {
+    isBusy = false;
   }
 }

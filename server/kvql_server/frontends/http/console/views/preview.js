@@ -6,11 +6,14 @@ import { dialog, el, message } from "../base/dom.js";
 import { store } from "../base/store.js";
 import { counted, cut, number } from "../base/words.js";
 import { change, titleOf } from "./changes.js";
+import { expiryChanges } from "./comparison.js";
 
 const SHOWN_MAX = 100;
 const PREFIX = "DRY RUN ";
 /** The errors that the statement itself may not have, such as a limit that BATCHES avoids. */
 export const OF_DRY_RUN = /^(0A|53|54|57014)/;
+/** The errors of a script that can't be previewed in a transaction. After any other, it would only run in part. */
+const NOT_PREVIEWABLE = /^(0A|25)/;
 
 /**
  * Returns the text that previews statements, or null. Several run in a transaction that is rolled back, so that each
@@ -47,7 +50,10 @@ export async function confirmChanges(statements, options, { showsText, ifNone } 
   if (ifNone && !failure && !count) throw new Failure(ifNone);
   // another client may have created a table since the page listed them
   if (!tables.every(({ table }) => store.has(table))) await store.read().catch(() => {});
-  const shown = await titled(previews);
+  const previewed = statements.slice(0, statements.findLastIndex((one) => one.dry_run) + 1);
+  const writes = previewed.filter(({ kind, writes }) => writes || kind === "Use").map((one) => one.text);
+  const shown = await titled(previews, await expiryChanges(previews, writes, options));
+  const isRefused = failure && statements.length > 1 && !NOT_PREVIEWABLE.test(failure.sqlstate);
   const noun = tables.length ? store.nounOf(previews) : store.noun(store.namespace);
   const others = statements.filter(({ writes, dry_run }) => writes && !(dry_run && text && !failure));
   const notices = previews.flatMap((result) => result.notices ?? []).slice(0, SHOWN_MAX);
@@ -85,9 +91,9 @@ export async function confirmChanges(statements, options, { showsText, ifNone } 
   const title = previews.length ? `This changes ${counted(count, noun)}${where}` : "Apply these changes?";
   const made = dialog(
     "dialog.wide",
-    title,
+    isRefused ? "These statements would fail" : title,
     content,
-    el("div.bar", el("span.muted", "Nothing has changed yet."), cancel, apply),
+    el("div.bar", el("span.muted", "Nothing has changed yet."), cancel, !isRefused && apply),
   );
   // a key that is still held down from Ctrl+Enter must not confirm
   made.addEventListener("keydown", (event) => event.repeat && event.key === "Enter" && event.preventDefault());
@@ -95,13 +101,21 @@ export async function confirmChanges(statements, options, { showsText, ifNone } 
 }
 
 /** Returns the first changes of the previews, with the primary key of a row in the place of its key. */
-async function titled(previews) {
+async function titled(previews, expiryOf) {
   // only an undo names the table of each row; other statements count their own table first
   const all = previews.flatMap(({ rows, changes }) => rows.map((row) => [row[4] ?? changes?.[0]?.table, row]));
   const first = all.slice(0, SHOWN_MAX);
   const shapes = await store.shapesOf(first.map(([table]) => table));
-  return first.map(([table, [event, key, before, after, ...rest]]) => {
-    return [event, titleOf(shapes.get(table), key, before, after), before, after, ...rest];
+  return first.map(([table, [event, key, before, after, namespace, finding]]) => {
+    return [
+      event,
+      titleOf(shapes.get(table), key, before, after),
+      before,
+      after,
+      [namespace, finding].filter(Boolean).join(" · "),
+      null,
+      expiryOf(table, key),
+    ];
   });
 }
 

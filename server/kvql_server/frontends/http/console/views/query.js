@@ -1,6 +1,6 @@
 // Runs the text of the editor: reads it, previews its changes, carries it out, and shows the results or the error.
 
-import { assist, Failure, query } from "../base/api.js";
+import { assist, Failure, MAY_BE_COMMITTED, query } from "../base/api.js";
 import { pairsIn } from "../base/counts.js";
 import { byId, el, fill, toast } from "../base/dom.js";
 import { store } from "../base/store.js";
@@ -141,12 +141,16 @@ async function carryOut(task, explains) {
   };
   const results = await query(task.prefix + task.text, { ...options, onRows });
   const last = results.at(-1);
+  markRolledBack(statements, results);
   if (statements.length === 1 && statements[0].query && !task.prefix && !task.writes) {
     const { pairs_of: named } = statements[0];
     const isKeyed = named !== undefined && last.columns.filter(({ name }) => name === "key").length === 1;
     const shape = !listing && isKeyed && (await store.shapeOf(named || task.namespace));
     const namespace = shape.key === "key" && !shape.isView ? named || task.namespace : null;
-    Object.assign(last, { listing: listing ?? Listing.ofQuery(task.text, namespace), readIn: task.namespace });
+    Object.assign(last, {
+      listing: listing ?? Listing.ofQuery(task.text, namespace, last.columns),
+      readIn: task.namespace,
+    });
     if (listing)
       last.total =
         listing.page || last.row_count === PAGE
@@ -167,12 +171,26 @@ async function carryOut(task, explains) {
   store.use(results.findLast(({ namespace }) => namespace)?.namespace ?? store.namespace);
 }
 
+/** Sets `isRolledBack` on the result of each write that a later ROLLBACK has taken back. */
+function markRolledBack(statements, results) {
+  const savepointIn = (text) => /("[^"]*"|\w+)$/.exec(text)?.[1].toLowerCase();
+  /** The position of BEGIN, under the empty name, and those of the savepoints. */
+  const starts = new Map();
+  for (const [at, { kind, text }] of statements.entries()) {
+    if (kind === "Begin") starts.set("", at);
+    if (kind === "Savepoint") starts.set(savepointIn(text), at);
+    if (kind !== "Rollback") continue;
+    const start = starts.get(/\sTO\s/i.test(text) ? savepointIn(text) : "") ?? at;
+    for (let undone = start; undone < at; undone++) results[undone].isRolledBack = statements[undone].writes;
+  }
+}
+
 function showFailure(error, task, isSameText) {
   const isStopped = error.name === "AbortError";
   const shown = isStopped ? { message: "the statement was stopped" } : { ...error, message: error.message };
   const isUnknown = task.writes && (isStopped || error.sqlstate === "08006");
   const outcome = isUnknown
-    ? "the change may have been committed; check before you retry"
+    ? MAY_BE_COMMITTED
     : task.writes && error.completed > 0 && `${counted(error.completed, "statement")} had already taken effect`;
   shown.hint = [shown.hint, outcome].filter(Boolean).join("; ");
   remember(task.typed, task.namespace, isStopped ? "stopped" : "failed");

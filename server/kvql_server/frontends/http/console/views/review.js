@@ -3,7 +3,7 @@
 // An account may keep writing during a review. The page therefore never refreshes on a timer, and each button's
 // statement names the revisions that were on the page when the button was drawn.
 
-import { query, rows } from "../base/api.js";
+import { commit, query, rows } from "../base/api.js";
 import { byId, dialog, el, fill, latest, message, toast } from "../base/dom.js";
 import { store } from "../base/store.js";
 import { literal, numberOf } from "../base/values.js";
@@ -22,11 +22,22 @@ const CHANGES_CANCEL_OUT = "changes_cancel_out";
 
 const view = byId("view-review");
 const reload = latest();
+let cards = [];
 
-export async function showReview() {
+export const showReview = () => load(new Map());
+
+/** Reads everything again, but keeps the loaded commits, the expanded diffs and the scroll positions. */
+async function refreshInPlace() {
+  const top = view.scrollTop;
+  await load(new Map(cards.map((card) => [card.name, card.place])));
+  view.scrollTop = top;
+}
+
+/** `places` has the earlier `AccountCard.place` of some accounts. */
+async function load(places) {
   const signal = reload();
   view.setAttribute("aria-busy", true);
-  let cards = [];
+  cards = [];
   let content;
   try {
     // the diffs need to know the tables that an account has created since the page was loaded
@@ -42,7 +53,7 @@ export async function showReview() {
   const refresh = el("button", { onclick: showReview }, "Refresh");
   fill(view, el("div.card.bar", el("span.muted", "Unreviewed changes, oldest first"), refresh), content);
   // the cards are already visible, so you can stop an account without waiting for its diffs
-  await Promise.all(cards.map((card) => card.loadPage()));
+  await Promise.all(cards.map((card) => card.loadPage(places.get(card.name))));
   if (!signal.aborted) view.setAttribute("aria-busy", false);
 }
 
@@ -94,38 +105,53 @@ class AccountCard {
     this.#drawHeader();
   }
 
+  get name() {
+    return this.#account.name;
+  }
+
+  /** What the user has loaded and scrolled to. */
+  get place() {
+    return {
+      scales: new Map(this.#commits.map(({ revision, diff }) => [revision, diff.scale])),
+      top: this.#list.scrollTop,
+    };
+  }
+
   /** Adds the next commits to the card. If that fails, the card shows the error and still offers to stop the account. */
-  async loadPage() {
+  async loadPage(place) {
     fill(this.#footer, el("span.muted", "Loading…"));
     let failure = null;
     try {
-      if (this.#hasMore) await this.#appendCommits();
+      if (this.#hasMore) await this.#appendCommits(place?.scales ?? new Map());
     } catch (error) {
       failure = message(error);
     }
     fill(this.#messages, this.#warnings(), failure);
     this.#drawHeader();
     this.#drawFooter();
+    if (place) this.#list.scrollTop = place.top;
   }
 
   #condition(first, last) {
     return `user = ${literal(this.#account.name)} AND unreviewed() AND revision >= ${first} AND revision <= ${last}`;
   }
 
-  async #appendCommits() {
+  async #appendCommits(scales) {
     const signal = this.#signal;
     const previous = this.#commits.at(-1);
     const first = previous ? previous.revision + 1 : this.#account.oldest;
     // the list doubles each time, so a long run takes only a few clicks to load
-    const size = Math.max(PAGE, this.#commits.length);
+    const size = Math.max(PAGE, this.#commits.length, scales.size);
     const history = `SHOW HISTORY VERBOSE WHERE ${this.#condition(first, this.#account.newest)}`;
     const [found] = await query(`SELECT * FROM (${history}) AS h ORDER BY revision LIMIT ${size + 1}`, { signal });
     const commits = found.rows.slice(0, size).map(commitOf);
-    const undone = commits.length ? await this.#undoneRevisions(first, commits.at(-1).revision) : [];
-    for (const commit of commits) {
-      commit.isUndone = undone.includes(commit.revision);
-      commit.diff = new CommitDiff(commit.revision);
-      await commit.diff.load(signal);
+    const select = (state) => (commits.length ? this.#revisionsWhere(state, first, commits.at(-1).revision) : []);
+    const [undone, partlyUndone] = await Promise.all([select("undone()"), select("partly_undone()")]);
+    for (const one of commits) {
+      one.isUndone = undone.includes(one.revision);
+      one.isPartlyUndone = partlyUndone.includes(one.revision);
+      one.diff = new CommitDiff(one.revision);
+      await one.diff.load(signal, scales.get(one.revision));
     }
     if (commits.length) this.#reversals = await this.#findReversals(commits.at(-1).revision);
     // the first query covers all the commits, so later pages would only repeat its notices
@@ -135,8 +161,8 @@ class AccountCard {
     this.#list.append(...commits.map((commit) => this.#item(commit)));
   }
 
-  async #undoneRevisions(first, last) {
-    const text = `SHOW HISTORY WHERE ${this.#condition(first, last)} AND undone()`;
+  async #revisionsWhere(state, first, last) {
+    const text = `SHOW HISTORY WHERE ${this.#condition(first, last)} AND ${state}`;
     return (await rows(text, { signal: this.#signal })).map(([revision]) => revision);
   }
 
@@ -194,11 +220,12 @@ class AccountCard {
   }
 
   #item(commit) {
-    const { revision, time, application, statements, comment, tables, isUndone, diff } = commit;
+    const { revision, time, application, statements, comment, tables, isUndone, isPartlyUndone, diff } = commit;
     const title = el(
       "div.bar",
       el("h3", `Revision ${revision}`),
       isUndone && el("span.badge.defined.undone", "UNDONE"),
+      isPartlyUndone && el("span.badge.changed.partly-undone", "PARTLY UNDONE"),
       el("span.muted.cut", time, application && ` · ${application}`),
       this.#canManage && [
         el("button", { onclick: () => this.#accept(revision) }, "Accept up to here…"),
@@ -232,7 +259,7 @@ class AccountCard {
   #undo(commits, caution) {
     const condition = this.#condition(commits[0].revision, commits.at(-1).revision);
     const what = `${counted(commits.length, "commit")} by ${this.#account.name}`;
-    undo(what, `RESTORE REVISION WHERE ${condition}`, showReview, caution);
+    undo(what, `RESTORE REVISION WHERE ${condition}`, refreshInPlace, caution);
   }
 
   #stop() {
@@ -258,7 +285,7 @@ class AccountCard {
     async function run() {
       apply.disabled = true;
       try {
-        await query(statement);
+        await commit(statement);
       } catch (error) {
         fill(content, message(error));
         if (!made.open) toast(error.message);

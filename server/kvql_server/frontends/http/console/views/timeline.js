@@ -6,7 +6,7 @@ import { byId, el, fill, latest, message, sleep, walkByArrows } from "../base/do
 import { store } from "../base/store.js";
 import { literal, textOf, timeOf } from "../base/values.js";
 import { counted, cut, number, quoted, when } from "../base/words.js";
-import { compare } from "./history.js";
+import { changesIn } from "./comparison.js";
 import { undo } from "./undo.js";
 
 const PAGE = 50;
@@ -130,12 +130,13 @@ function conditions() {
   ];
 }
 
+/** People type the number of a primary key without the zeros that its key has. */
+const chosenKeys = () => [...new Set(/^\d+$/.test(key) ? [key, key.padStart(KEY_DIGITS, "0")] : [key.toWellFormed()])];
+
 /** Returns the newest commits that the filter finds before a revision. */
 async function find(most, before, signal) {
   const all = conditions();
-  // people type the number of a primary key without the zeros that its key has
-  const keys = new Set(/^\d+$/.test(key) ? [key, key.padStart(KEY_DIGITS, "0")] : [key.toWellFormed()]);
-  if (key) all.push(`key IN (${[...keys].map((one) => literal(one)).join(", ")})`);
+  if (key) all.push(`key IN (${chosenKeys().map(literal).join(", ")})`);
   if (before) all.push(`revision < ${before}`);
   const of = table.value && `OF ${quoted(table.value)}`;
   const text = `SHOW HISTORY VERBOSE ${of} WHERE ${all.join(" AND ")} LIMIT ${most}`;
@@ -284,7 +285,7 @@ async function open(commit, button) {
     comment && el("p.muted", `“${comment}”`),
   );
   const about = el("div.cut", el("h2", `Revision ${revision}`), el("p.muted.cut", time, user && ` · by ${user}`));
-  const onclick = () => undo(`revision ${revision}`, `RESTORE REVISION ${revision}`, showTimeline);
+  const onclick = () => undoCommit(revision);
   fill(detail, el("div.bar", about, el("button.primary", { onclick }, "Undo…")), parts);
   for (const [name, counts] of tables) {
     const found = await rowsOf(name, counts, revision, signal);
@@ -295,9 +296,23 @@ async function open(commit, button) {
 
 async function rowsOf(name, counts, revision, signal) {
   if (!Object.keys(COLOURS).some((one) => one in counts)) return null;
-  const isFirst = ["created", "replaced"].includes(counts.definition);
   const aside = (ofKey) =>
     el("button", { "aria-label": `Commits for ${ofKey}`, onclick: () => showCommitsOf(name, ofKey) }, "Commits");
-  const { items, more, error } = await compare(name, revision - 1, revision, { signal, isFirst, aside });
-  return error ? message(error) : el("ol.changes", items, more > 0 && el("li.muted", `and ${number(more)} more`));
+  const { items, more, error } = await changesIn(name, revision, { signal, aside, keys: key ? chosenKeys() : null });
+  if (error) return message(error);
+  const rest = key
+    ? "Only the changes to the key in the filter are shown."
+    : more > 0
+      ? `and ${number(more)} more`
+      : !items.length && "The values stayed the same.";
+  return el("ol.changes", items, rest && el("li.muted", rest));
+}
+
+/** Opens the dialog that undoes a commit, together with the others of its bulk call. */
+async function undoCommit(revision) {
+  const condition = `WHERE same_call(${revision})`;
+  // if this fails, the dialog shows the error
+  const call = await rows(`SHOW HISTORY ${condition} LIMIT 2`).catch(() => []);
+  if (call.length > 1) undo(`the bulk call of revision ${revision}`, `RESTORE REVISION ${condition}`, showTimeline);
+  else undo(`revision ${revision}`, `RESTORE REVISION ${revision}`, showTimeline);
 }

@@ -1,10 +1,11 @@
 // Shows what RESTORE REVISION would change and its conflicts, and carries it out.
 
-import { query } from "../base/api.js";
+import { commit, query } from "../base/api.js";
 import { dialog, el, fill, latest, message, toast } from "../base/dom.js";
 import { store } from "../base/store.js";
 import { counted, number } from "../base/words.js";
 import { change, titleOf } from "./changes.js";
+import { expiryChanges } from "./comparison.js";
 import { OF_DRY_RUN } from "./preview.js";
 
 const SHOWN_MAX = 100;
@@ -49,7 +50,9 @@ export function undo(what, statement, onDone, caution) {
     try {
       const [result] = await query(`DRY RUN ${statement}${clause}`, { signal });
       const shapes = await store.shapesOf(result.rows.filter(([, key]) => key !== null).map((row) => row[4]));
+      const expiryOf = await expiryChanges([result], [statement + clause], { signal });
       if (signal.aborted) return;
+      for (const row of result.rows) row[6] = expiryOf(row[4], row[1]);
       for (const row of result.rows) row[1] = titleOf(shapes.get(row[4]), row[1], row[2], row[3]);
       const skipped = result.rows.filter(([event]) => event === "SKIP");
       if (clause === SKIP) hasConflicts = skipped.length > 0;
@@ -78,7 +81,7 @@ export function undo(what, statement, onDone, caution) {
     apply.disabled = true;
     let result;
     try {
-      [result] = await query(text);
+      [result] = await commit(text);
     } catch (error) {
       fill(content, message(error));
       if (!made.open) toast(error.message);
@@ -111,9 +114,9 @@ function shownConflicts(conflicts) {
 function shownChanges(changes, result) {
   const count = changes.length + result.row_count - result.rows.length;
   // the server lists the rows that need attention first, and `finding` says what to check in them
-  const show = ([event, key, before, after, namespace, finding]) => {
+  const show = ([event, key, before, after, namespace, finding, expiry]) => {
     if (key === null) return inWords(el("span.badge", event), key, namespace, after);
-    const item = change(event, key, before, after, el("span.muted", namespace));
+    const item = change(event, key, before, after, el("span.muted", namespace), null, expiry);
     if (finding) item.append(el("div.difference.finding", finding));
     return item;
   };
