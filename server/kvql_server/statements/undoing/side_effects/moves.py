@@ -399,7 +399,11 @@ class Copies:
         _, after, now = self._commits.catalogs
         found = {}
         for id, table in self._target.items():
-            if table != now.live.get(id) and id in after.live and (added := _missing_columns(after.live[id], table)):
+            if table == now.live.get(id) or id not in after.live:
+                continue
+            # the undo doesn't remove a column that a later commit has already dropped
+            dropped = _missing_columns(after.live[id], now.stored(id) or table)
+            if added := [name for name in _missing_columns(after.live[id], table) if name not in dropped]:
                 found[id] = added
         return found
 
