@@ -4,6 +4,7 @@ import pytest
 
 import kvql
 from kvql.errors import Reason
+from tests.server.engines.disk.test_disk_faults import small_disk as small_disk
 from tests.server.engines.hashtable.lsm.small_disk import SmallDisk
 from tests.servers import Server, wait_until
 
@@ -100,3 +101,18 @@ def test_a_commit_above_history_bytes_runs_with_a_notice(statement):
         con.execute("ALTER TABLE t SET (history_bytes = '100kB')")
         assert reasons(con.execute(f"{INCREMENT} WHERE id <= 100")) == []
         assert reasons(con.execute(statement)) == [Reason.NO_ROOM_FOR_UNDO]
+
+
+@pytest.mark.long
+def test_a_server_on_a_tight_disk_keeps_each_undo_or_refuses_the_write(request, small_disk):
+    server = Server(small_disk).start()
+    request.addfinalizer(server.stop)
+    with server.connect("main") as con:
+        fill(con, 2000)
+        with pytest.raises(kvql.Error) as refusal:
+            for doubling in range(1, 12):
+                revision = con.execute("UPDATE t SET pad = pad || pad").revision
+                con.execute("VACUUM")
+                con.execute(f"EXPLAIN RESTORE REVISION {revision}")
+                assert con.execute("SELECT min(length(pad)) FROM t").fetchone() == (320 << doubling,)
+        assert refusal.value.reason == Reason.NO_ROOM_FOR_UNDO
