@@ -97,7 +97,7 @@ def test_the_good_commits_stay(store: Store, commits: list[str]) -> None:
         "revision % 2 = 0",
         "inserted > 1",
         "statements LIKE 'UPSERT%'",
-        "key IN ('a', 'd')",
+        "key IN ('a', 'd', 'd2')",
         "changes -> 'lines' IS NOT NULL",
         "time > now() - 3s",
         "time > now() - 3s OR comment = 'a'",
