@@ -21,7 +21,7 @@ PUT n 100, h {"a": 1, "p": {"x": 1, "y": 2}}
 DEPOSIT = "INSERT INTO a (id, bal) VALUES (1, 5) ON CONFLICT (id) DO UPDATE SET bal = a.bal + 5"
 INCR = "INSERT VALUES ('n', 1) ON CONFLICT DO UPDATE SET value = value + 1"
 PAGE = (Path(__file__).parents[4] / "docs/reference/undo.md").read_text(encoding="utf-8")
-TABLE = re.findall(r"^\|.*", PAGE[PAGE.index("| The value was later") :], re.M)
+TABLE = PAGE[PAGE.index("| The value was later") :].partition("\n\n")[0].splitlines()
 HEAD, _, *ROWS = [[cell.strip(" `") for cell in line.split("|")[1:-1]] for line in TABLE]
 
 MARKS = {"may still be wrong": " !", "in the meantime: 1 pair": " ?"}
