@@ -17,7 +17,7 @@ from kvql._async.cursor import AsyncCursor, warn
 from kvql._async.transaction import AsyncAttempts
 from kvql.client.open_blocks import outside_blocks
 from kvql.client.parse_cache import GET, GET_TEXT
-from kvql.client.rows import Row
+from kvql.client.rows import Row, as_python
 from kvql.compiler import Given
 from kvql.errors import Reason
 from kvql.language.names import RESERVED, resembles_summary
@@ -637,7 +637,8 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         self, connection: AsyncConnection, statement: str, parameters: Given, is_sorted: bool
     ) -> list[Row]:
         """Run a query of ``find``. Refuse it if it needs a field that only the class has, with its default."""
-        cursor = await (_JsonCursor if self._value_encoding else AsyncCursor)(connection).execute(statement, parameters)
+        kind = _JsonCursor if self._value_encoding else _StoredCursor
+        cursor = await kind(connection).execute(statement, parameters)
         cursor.row_factory = None
         rows = await cursor.fetchall()
         if cursor.notices and (converter := self._kvql_coding_for(None).converter) is not None:
@@ -753,6 +754,13 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         return cursor.revision or 0
 
 
+class _StoredCursor(AsyncCursor):
+    """Leaves a date as the timestamp that is stored, which is also what a replica has."""
+
+    def _converted(self, rows: list[Row]) -> list[Row]:
+        return as_python(rows)
+
+
 class _JsonCursor(AsyncCursor):
     """Leaves documents as ``Json``: a typed value is read from the text, in which 1.50 still has its zero."""
 
@@ -768,7 +776,7 @@ async def _fetch(
     *,
     timeout: float | None = None,
 ) -> list[Row]:
-    cursor = await (_JsonCursor(connection) if keeps_json else connection).execute(
+    cursor = await (_JsonCursor if keeps_json else _StoredCursor)(connection).execute(
         statement, parameters, timeout=timeout
     )
     cursor.row_factory = None  # the program may have set one on the connection that it has borrowed

@@ -18,7 +18,7 @@ from kvql._sync.cursor import Cursor, warn
 from kvql._sync.transaction import Attempts
 from kvql.client.open_blocks import outside_blocks
 from kvql.client.parse_cache import GET, GET_TEXT
-from kvql.client.rows import Row
+from kvql.client.rows import Row, as_python
 from kvql.compiler import Given
 from kvql.errors import Reason
 from kvql.language.names import RESERVED, resembles_summary
@@ -630,7 +630,8 @@ class Pairs(ABC, OfTypes[V, K]):
 
     def __fetch_found(self, connection: Connection, statement: str, parameters: Given, is_sorted: bool) -> list[Row]:
         """Run a query of ``find``. Refuse it if it needs a field that only the class has, with its default."""
-        cursor = (_JsonCursor if self._value_encoding else Cursor)(connection).execute(statement, parameters)
+        kind = _JsonCursor if self._value_encoding else _StoredCursor
+        cursor = kind(connection).execute(statement, parameters)
         cursor.row_factory = None
         rows = cursor.fetchall()
         if cursor.notices and (converter := self._kvql_coding_for(None).converter) is not None:
@@ -746,6 +747,13 @@ class Pairs(ABC, OfTypes[V, K]):
         return cursor.revision or 0
 
 
+class _StoredCursor(Cursor):
+    """Leaves a date as the timestamp that is stored, which is also what a replica has."""
+
+    def _converted(self, rows: list[Row]) -> list[Row]:
+        return as_python(rows)
+
+
 class _JsonCursor(Cursor):
     """Leaves documents as ``Json``: a typed value is read from the text, in which 1.50 still has its zero."""
 
@@ -761,7 +769,7 @@ def _fetch(
     *,
     timeout: float | None = None,
 ) -> list[Row]:
-    cursor = (_JsonCursor(connection) if keeps_json else connection).execute(statement, parameters, timeout=timeout)
+    cursor = (_JsonCursor if keeps_json else _StoredCursor)(connection).execute(statement, parameters, timeout=timeout)
     cursor.row_factory = None  # the program may have set one on the connection that it has borrowed
     return [] if cursor.columns is None else cursor.fetchall()
 

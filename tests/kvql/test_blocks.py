@@ -223,7 +223,7 @@ async def test_on_a_server(server):
             store["kept"] = 1
         async with other_task(store):
             store["also"] = 2
-        async with other_task(store, LOCK):
+        async with other_task(store, "SELECT key FROM shop FOR UPDATE"):
             with pytest.raises(kvql.Error, match="another task in this thread"):
                 store["kept"] = 3
         assert store.transaction(retries=3).run(lambda _: dict(store)) == {"also": 2, "kept": 1}

@@ -94,8 +94,8 @@ def test_different_arguments_have_different_keys(cache):
         -0.0, None, "None", ("a", "b"), ("a', 'b",), "\n\0\ud800 ", "x" * 900, "x" * 901, 10**5000, date(2030, 1, 1),
         datetime(2030, 1, 1), datetime(2030, 1, 1, tzinfo=UTC), PurePosixPath("1"), int,
     ]  # fmt: skip
-    numbers = iter(range(100))
-    number = cache.memoize()(lambda argument: next(numbers))
+    numbers = list(range(100))
+    number = cache.memoize()(lambda argument: numbers.pop(0))
     assert [*map(number, arguments)] == [number(argument=one) for one in arguments] == [*range(len(arguments))]
 
 
@@ -169,9 +169,10 @@ def test_an_exception_is_not_kept_and_a_function_may_call_itself(cache):
         attempt()
     assert attempt() == attempt() == 1
     with cache.transaction() as con:
-        assert cache.memoize(name="inside")(lambda: 2)() == 2
+        inside = cache.memoize(name="inside")(lambda: 2)
+        assert inside() == 2
         assert con.execute("SELECT count(*) FROM cache_claims").fetchall() == [(0,)]
-    assert cache["inside()"] == 2
+    assert cache[inside.cache_key()] == 2
 
 
 @pytest.mark.long

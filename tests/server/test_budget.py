@@ -50,7 +50,7 @@ BUDGET = {
     "folder PUSH and POP": (409, 2),
     "numeric plus a parameter": (200, 1),
     "numeric plus a column": (210, 1),
-    "transaction SELECT": (158, 0),
+    "transaction SELECT": (163, 0),
     "transaction UPDATE": (464, 1),
     "dict assignment": (143, 1),
     "dict read": (17, 0),
