@@ -6,16 +6,15 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from kvql import errors
-from kvql.mapping.values import Coder
 from kvql.values import from_python, to_python
 
 
-def check_round_trip(value: Any, decode: Coder) -> None:
+def check_round_trip(value: Any) -> None:
     """Raise 22023 unless the value would be read back equal. A tuple may come back as a list."""
     if isinstance(value, timedelta) or (isinstance(value, datetime) and value.utcoffset() is not None):
         return  # == is always false for an ambiguous local time, and the store itself refuses a duration
     try:
-        read = decode(to_python(from_python(value)))
+        read = to_python(from_python(value))
     except errors.Error:  # the write reports this, with a better hint
         return
     changed = _first_change(value, read, "")

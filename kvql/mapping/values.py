@@ -100,7 +100,7 @@ def check_plain(value: Any, encode: Coder, decode: Coder) -> None:
     if type(value) not in _EXACT:
         from kvql.mapping.round_trip import check_round_trip
 
-        check_round_trip(value, decode)
+        check_round_trip(value)
 
 
 def check_coders(encoder: object, decoder: object) -> None:

@@ -22,7 +22,7 @@ def memoize(request, cache):
         async def call(*args, **kwargs):
             return function(*args, **kwargs)
 
-        return lambda *args, **kwargs: asyncio.run(call(*args, **kwargs))
+        return functools.update_wrapper(lambda *args, **kwargs: asyncio.run(call(*args, **kwargs)), call)
 
     return awaiting if request.param == "awaiting" else cache.memoize(name="f")
 
