@@ -1,12 +1,15 @@
 """Name each difference between the sets of rules by which a statement can be run (ADR 45).
 
-There are three: KVQL's own, PostgreSQL's, and the *frozen* rules of KVQL 0.10. A view, CHECK, default, generated column
-or index keeps the rules under which it was declared, so those from earlier releases use the frozen ones. A script can
-ask for them with ``PRAGMA rules = kvql_0_10``.
+A statement has one of three: KVQL's own, PostgreSQL's, or the *frozen* rules of KVQL 0.10. A view, CHECK, default,
+generated column or index keeps the rules under which it was declared, so those from earlier releases use the frozen
+ones. A script can ask for them with ``PRAGMA rules = kvql_0_10``.
+
+KVQL's own rules compute typed operands, such as declared columns, as PostgreSQL does. An operator that has a value from
+a document or a file switches to a fourth set, ``DOCUMENTS``, in which each value brings its own type.
 
 Only ``dialect_of`` tests the flags of a request or a stored definition. All other code asks the dialect for one
 difference. To change the result of an expression or a statement, add an attribute with the new value to ``Dialect``,
-give it the old value in ``_Frozen``, and teach ``kvql.protocol.frozen_rules`` which definitions it affects.
+give it the old value in ``_Frozen``, and make sure that ``expressions.frozen_meaning`` rejects what it affects.
 Never change what the frozen rules compute.
 """
 
@@ -32,6 +35,8 @@ class Dialect:
     """The flags to write into a request and into a stored definition. They are copied, never tested."""
     has_editions: bool = True
     """These are KVQL's own rules, today's or the frozen ones. A definition needs no translation between the two."""
+    for_documents: Dialect | None = None
+    """The rules for an operator that has an untyped operand, if they are different."""
 
     # names
     folds_names: bool = False
@@ -48,88 +53,79 @@ class Dialect:
     """Names can differ only in case. A name in another case counts only if no query has an exact match."""
     retires_pair_names: bool = False
     """Once a table has had a column ``key`` or ``value``, this name does not mean the pair's any more."""
-    prefers_aliases: bool = True
-    """WHERE and HAVING know the aliases of the result, and an alias can hide a field."""
-    refuses_ambiguous_results: bool = False
+    prefers_aliases: bool = False
+    """An alias hides a column of the same name inside an expression in ORDER BY."""
+    has_aliases_in_conditions: bool = True
+    """WHERE and HAVING can use the aliases of the result."""
+    refuses_ambiguous_results: bool = True
     """ORDER BY and GROUP BY fail for a name that two different result columns have."""
-    doubts_dates_in_texts: bool = True
-    """A comparison of TEXT is reported if a date such as ``12/31/2025`` would have another result as a time."""
-    reports_slips: bool = True
-    """A statement on documents that was probably meant otherwise, such as ``tags = 'admin'``, gets a notice."""
     has_global_index_names: bool = False
     """The name of an index is unique in the store, and not only in its namespace."""
 
     # the types of expressions
-    infers_literal_types: bool = False
+    infers_literal_types: bool = True
     """A quoted constant gets the type that its place needs."""
-    resolves_overloads: bool = False
+    resolves_overloads: bool = True
     """The SQL types of the operands choose an operator or a function, its implicit casts and the type of its result."""
-    unifies_columns: bool = False
+    unifies_columns: bool = True
     """Each column of VALUES, of a set operation and of a recursive query has one type."""
     types_documents: bool = False
     """The fields of documents are columns, with the types that were seen in them."""
-    casts_limits: bool = False
-    """LIMIT and OFFSET convert any value. Otherwise a parameter must be an integer."""
 
     # values
-    has_exact_types: bool = False
-    """Types such as ``smallint``, ``real``, ``char`` and ``bytea`` have their own ranges and spellings."""
+    has_exact_types: bool = True
+    """Types such as ``smallint``, ``char`` and ``bytea`` have their own ranges and spellings."""
+    rounds_reals: bool = False
+    """A ``real`` has 32 bits. Otherwise it keeps all 64, because programs written for SQLite rely on that."""
+    guesses_times: bool = False
+    """A string such as ``'1/5/2026'`` is read as a date, and a ``timestamp`` ignores the offset in a string."""
     has_time_zones: bool = False
     """Times are read and computed in the zone of the session. Otherwise all are in UTC."""
-    has_json_scalars: bool = False
+    has_json_scalars: bool = True
     """A number, a text or ``null`` in a JSON column stays JSON. Otherwise it is the plain value."""
-    folds_intervals: bool = True
+    folds_intervals: bool = False
     """Every 24 hours of an interval count as a day. Otherwise its months, days and time stay apart."""
     nan_is_null: bool = True
     """NaN is stored as NULL, as pandas means it."""
-    nulls_are_largest: bool = False
+    nulls_are_largest: bool = True
     """NULL is sorted after all values, and so comes first with DESC."""
-    orders_nulls_last: bool = True
-    """An ascending ORDER BY puts NULL last."""
     divides_fields_exactly: bool = True
     """Dividing two integers keeps the fraction if one of them comes from a document or a file."""
-    assigns_items_from_one: bool = False
-    """In ``SET a[1] = …``, the subscripts of an array column count from 1."""
+    reads_spelt_values: bool = True
+    """Beside a constant number or time, a string in a document counts as what it spells. A number finds a key."""
+    has_unicode_patterns: bool = True
+    """Regular expressions match as in PostgreSQL, so that ``\\w`` includes the letters of all scripts."""
+    accepts_re2_syntax: bool = True
+    """In a regular expression, ``\\b`` is a word boundary rather than a backspace."""
+    refuses_low_subscripts: bool = True
+    """A constant subscript below 1 is an error on an SQL array. Otherwise it gives NULL."""
 
     # writes
-    casts_on_assignment: bool = False
+    casts_on_assignment: bool = True
     """A value for a column is converted by the type of its expression, and a text column takes every type."""
-    rechecks_partial_keys: bool = False
-    """An UPDATE of other columns fails if a foreign key with MATCH FULL and NOT VALID is partly NULL in the row."""
-    acts_on_replaced_parents: bool = False
-    """ON DELETE also acts if the same statement gives the values of the deleted parent to another row."""
+    writes_as_postgres: bool = True
+    """Writes follow PostgreSQL in the details that only the frozen rules do differently. For example, ``SET a[1]``
+    counts from 1, and ``RETURNING *`` includes the other sources of an UPDATE."""
+    writes_only_what_is_named: bool = True
+    """An increment keeps its expiry, SET from a missing field leaves its target alone, and a time keeps its format."""
     assigns_bits: bool = True
     """A boolean column takes 0 and 1, and an integer column takes TRUE and FALSE."""
-    trims_excess_spaces: bool = False
-    """A text that is too long only by spaces at its end is cut, and not refused."""
     insert_creates_namespaces: bool = True
     """INSERT creates a namespace that it names. Otherwise it creates only that of the session."""
-    conflicts_on_any_index: bool = False
-    """ON CONFLICT without a target covers the unique indexes, even in a namespace without constraints."""
-    assigns_rows_apart: bool = False
-    """Each row of INSERT … VALUES is converted to the columns by itself, even if one has a subquery."""
-    numbers_rows_in_turn: bool = False
-    """In INSERT … VALUES, ``currval`` and ``lastval`` see the numbers that defaults have taken before them."""
-    returns_all_sources: bool = False
-    """After UPDATE … FROM and DELETE … USING, ``RETURNING *`` also has the columns of the other sources."""
 
     # queries and definitions
     has_implicit_from: bool = True
     """A query without FROM can read the namespace of the session."""
-    nulls_missing_rows: bool = False
+    nulls_missing_rows: bool = True
     """The whole row of a subquery is NULL where an outer join finds no partner for it."""
-    expands_after_sort: bool = False
+    expands_after_sort: bool = True
     """A function in the SELECT list that returns rows does so after ORDER BY and DISTINCT ON, unless these use it."""
-    has_records: bool = False
+    has_records: bool = True
     """The whole row of a table is compared and sorted by its columns in their order, and not as a JSON object."""
     numbers_integer_keys: bool = True
     """A lone INTEGER PRIMARY KEY counts by itself, as in SQLite."""
     replaces_view_types: bool = True
     """CREATE OR REPLACE VIEW can change the type of a column, unless another view reads it."""
-    retypes_sequence_limits: bool = False
-    """In ALTER SEQUENCE … AS, a limit at the end of the old type follows the new one even after NO MINVALUE."""
-    drops_including_indexes: bool = False
-    """DROP COLUMN also drops an index that has the column only after INCLUDE."""
     prints_standard_sql: bool = False
     """A printed definition avoids KVQL's own syntax where it can, because PostgreSQL itself may read it."""
     prefers_catalog: bool = False
@@ -156,7 +152,7 @@ class Dialect:
 
     def puts_nulls_first(self, *, descending: bool) -> bool:
         """Return where NULL goes in an ORDER BY that has neither NULLS FIRST nor NULLS LAST."""
-        return self.nulls_are_largest if descending else not self.orders_nulls_last
+        return descending if self.nulls_are_largest else not descending
 
 
 class _Postgres(Dialect):
@@ -173,46 +169,24 @@ class _Postgres(Dialect):
     prefers_sources = True
     prefers_exact_case = True
     retires_pair_names = True
-    prefers_aliases = False
-    refuses_ambiguous_results = True
-    doubts_dates_in_texts = False
-    reports_slips = False
+    has_aliases_in_conditions = False
     has_global_index_names = True
 
-    infers_literal_types = True
-    resolves_overloads = True
-    unifies_columns = True
     types_documents = True
-    casts_limits = True
 
-    has_exact_types = True
     has_time_zones = True
-    has_json_scalars = True
-    folds_intervals = False
     nan_is_null = False
-    nulls_are_largest = True
-    divides_fields_exactly = False
-    assigns_items_from_one = True
+    rounds_reals = True
+    guesses_times = True
+    accepts_re2_syntax = False
+    refuses_low_subscripts = False
 
-    casts_on_assignment = True
-    rechecks_partial_keys = True
-    acts_on_replaced_parents = True
     assigns_bits = False
-    trims_excess_spaces = True
     insert_creates_namespaces = False
-    conflicts_on_any_index = True
-    assigns_rows_apart = True
-    numbers_rows_in_turn = True
-    returns_all_sources = True
 
     has_implicit_from = False
-    nulls_missing_rows = True
-    expands_after_sort = True
-    has_records = True
     numbers_integer_keys = False
     replaces_view_types = False
-    retypes_sequence_limits = True
-    drops_including_indexes = True
     prints_standard_sql = True
     prefers_catalog = True
     lists_needed_columns = True
@@ -224,7 +198,21 @@ class _Postgres(Dialect):
     row_width_code = errors.SYNTAX
 
 
-class _Frozen(Dialect):
+class _Documents(Dialect):
+    __slots__ = ()
+
+    prefers_aliases = True
+    infers_literal_types = False
+    resolves_overloads = False
+    unifies_columns = False
+    has_exact_types = False
+    has_json_scalars = False
+    folds_intervals = True
+    nulls_are_largest = False
+    casts_on_assignment = False
+
+
+class _Frozen(_Documents):
     __slots__ = ()
 
     name = "kvql_0_10"
@@ -232,11 +220,36 @@ class _Frozen(Dialect):
     frozen_rules = True
     edition = 0
 
-    orders_nulls_last = False
+    refuses_ambiguous_results = False
     divides_fields_exactly = False
+    reads_spelt_values = False
+    has_unicode_patterns = False
+    writes_as_postgres = False
+    writes_only_what_is_named = False
+    nulls_missing_rows = False
+    expands_after_sort = False
+    has_records = False
 
 
-KVQL: Final = Dialect()
+class _FrozenPostgres(_Postgres):
+    __slots__ = ()
+
+    divides_fields_exactly = False
+    reads_spelt_values = False
+
+
+DOCUMENTS: Final[Dialect] = _Documents()
+FROZEN_POSTGRES: Final[Dialect] = _FrozenPostgres()
+"""The rules of a view that an earlier release has created on the PostgreSQL port. They only differ for documents."""
+
+
+class _Own(Dialect):
+    __slots__ = ()
+
+    for_documents = DOCUMENTS
+
+
+KVQL: Final[Dialect] = _Own()
 FROZEN: Final[Dialect] = _Frozen()
 POSTGRES: Final[Dialect] = _Postgres()
 BY_STORED_NAME: Final = {one.stored_name: one for one in (KVQL, FROZEN, POSTGRES)}

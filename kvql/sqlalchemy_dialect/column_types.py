@@ -101,7 +101,7 @@ class _Json(types.JSON):
 class _JsonPath(types.JSON.JSONPathType):
     def literal_processor(self, dialect: Any) -> Any:
         write_step = super().literal_processor(dialect)
-        return lambda path: f"ARRAY[{', '.join(map(write_step, path))}]"
+        return lambda path: f"ARRAY[{', '.join(map(write_step, map(str, path)))}]"
 
 
 class _Uuid(types.UUID[Any]):

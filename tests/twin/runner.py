@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -71,8 +71,6 @@ class Runner:
     stops_early: bool = False
     """Whether a scene ends at the first difference that makes the run fail."""
     entries: Sequence[intended.Entry] = intended.ENTRIES
-    meanings: Mapping[intended.Entry, Callable[[tree.Sql], tree.Sql]] = field(default_factory=dict)
-    """More entries for silent differences, each with the rewrite after which PostgreSQL must have KVQL's outcome."""
     generate: Callable[..., scenes.Scene] = scenes.scene
     results: Results = field(default_factory=Results)
     _history: list[Case] = field(default_factory=list)
@@ -315,8 +313,6 @@ class Runner:
             return intended.RENAMED_ROW
         if difference.verdict is Verdict.SILENT and self._is_row_in_view(case):
             return intended.ROW_IN_VIEW
-        if difference.verdict is Verdict.SILENT:
-            return next((entry for entry, rewrite in self.meanings.items() if self._agrees_after(case, rewrite)), None)
         return None
 
     def _entry_in_definition(self, case: Case, difference: Difference) -> intended.Entry | None:

@@ -143,21 +143,13 @@ def test_an_accepted_write_fails_the_run_if_the_error_protects_the_table(code):
 
 
 def test_the_own_rules_account_for_exactly_the_listed_differences():
-    _head, *lines = [line for line in DIFFERENCES.read_text(encoding="utf-8").splitlines() if line.startswith("| ")]
+    lines = [line for line in DIFFERENCES.read_text(encoding="utf-8").splitlines() if line.startswith("| ")]
+    lines = [line for line in lines if not line.startswith("| Subject ")]
     rows = {line[2:].partition(" | ")[0]: line for line in lines}
     subjects = {*[one.subject for one in own_rules.AVOIDED], *own_rules.ADAPTED, *own_rules.NEVER_GENERATED}
     for entry in (*own_rules.ENTRIES, *intended.OMISSIONS):
         subjects |= {subject for subject, line in rows.items() if entry.rule == "differences" and entry.words in line}
     assert subjects == rows.keys()
-
-
-def test_an_array_of_intervals_is_avoided_only_if_it_may_be_sorted():
-    array = sql("spans", type="interval[]")
-    length = sql("cardinality(", array, ")", type="int4")
-    for item, is_avoided in ((array, True), (length, False)):
-        query = sql("SELECT ", item, " FROM t", type="query")
-        assert own_rules._sorts_interval_arrays(sql(query, " ORDER BY 1")) == is_avoided
-        assert own_rules._sorts_interval_arrays(sql("max(", item, ")", label="max(any)")) == is_avoided
 
 
 def test_a_wrong_table_after_a_right_answer_is_a_silent_difference():

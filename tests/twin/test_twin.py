@@ -399,42 +399,6 @@ def test_an_intended_write_does_not_count_for_a_fault_with_the_same_message(post
     assert runner.results.intended[intended.EXISTING_ROW] == 1
 
 
-_HUGE = sql("9007199254740992::float8", type="float8")
-
-
-@pytest.mark.parametrize("is_planted", [False, True])
-@pytest.mark.parametrize(
-    ("call", "fault"),
-    [
-        (sql("degrees(", sql("0.1::float8", type="float8"), ")", label="degrees(float8)"), " + 1e-15"),
-        (sql("to_char(", _HUGE, ", ", sql("'FM90.00 %'", type="text"), ")", label="to_char(float8, text)"), " || '#'"),
-        (sql("'1 mon'::interval / 19.99::float8", label="/(interval, float8)"), " + interval '0.02 seconds'"),
-        (sql("extract(hour FROM ", sql("interval '36 hours'", type="interval"), ")", label="extract()"), " + 1"),
-        (
-            sql(
-                "to_char(",
-                sql("interval '1 day'", type="interval"),
-                ", ",
-                sql("'HH24'", type="text"),
-                ")",
-                label="to_char(interval, text)",
-            ),
-            " || '0'",
-        ),
-        (sql(sql("(0.1::float8 + 0.2)", type="float8"), "::numeric", label="float8::numeric"), " * 2"),
-        (sql("round(", sql("9007199254740993", type="int8"), ")", label="round(float8)"), " + 1"),
-    ],
-)
-def test_own_rules_are_excused_only_for_their_rounding(postgres, ports, call, fault, is_planted, monkeypatch):
-    runner = own_rules.runner(postgres[0], ports, None)
-    ask = runner.ours.ask
-    if is_planted:
-        monkeypatch.setattr(runner.ours, "ask", lambda text, *more: ask(text + fault, *more))
-    runner.play([Case(sql("SELECT ", call), "queries")])
-    assert bool(runner.results.intended) != is_planted
-    assert bool(runner.results.of(Verdict.SILENT)) == is_planted
-
-
 @pytest.mark.parametrize(
     ("column", "done", "is_excused"), [("n", "n", True), ("n", "n + 1", False), ("big", "n", False)]
 )

@@ -4,7 +4,7 @@ functions, results from running the examples."""
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import timedelta
+from datetime import date, timedelta
 from typing import Any, Final
 
 import kvql
@@ -45,6 +45,8 @@ def _result(connection: Any, select: str) -> str:
     if len(values) > 1:
         return ", ".join(_code(display(value)) for value in values)
     [value] = values
+    if type(value) is date:
+        return f"{_code(value.isoformat())} DATE"
     kind = "INTERVAL" if isinstance(value, timedelta) else type_of(value).name
     return _code(display(value)) + ("" if value is None else f" {kind}")
 
@@ -97,8 +99,8 @@ def functions() -> str:
         + "# Functions and operators\n\n"
         + paragraph(
             "Function names are case-insensitive. Most functions return NULL if any argument is NULL. Each example "
-            "shows the result and its [type](types.md). Some results [differ on the PostgreSQL "
-            "port](differences.md)."
+            "shows the result and its [type](types.md). A few results [differ from "
+            "PostgreSQL's](differences.md)."
         )
         + "\n"
         + section(
@@ -183,8 +185,8 @@ def types() -> str:
         + "# Types and columns\n\n"
         + paragraph(
             "A namespace can hold values of different types. You can use a type's aliases, such as `bool` for "
-            "BOOLEAN, in casts and column definitions. [On the PostgreSQL port](differences.md), some aliases are "
-            "separate types. For example, `smallint` has only 16 bits there."
+            "BOOLEAN, in casts and column definitions. As in PostgreSQL, some aliases are narrower. For example, "
+            "`smallint` has 16 bits, and `integer` has 32."
         )
         + "\n"
         + "\n".join(sections)

@@ -44,9 +44,13 @@ class Step(NamedTuple):
 
     @property
     def needs_pragma(self) -> bool:
-        """Whether a script must name the rules. In the parts of a table, the frozen ones only affect division."""
-        divides = any(operator == "/" for chain in found(self.statement, ast.Chain) for operator, _ in chain.rest)
-        return self.dialect is not KVQL and (divides or not self.dialect.has_editions)
+        """Whether a script must name the rules. The frozen ones only matter if the statement computes something."""
+        computes = any(found(self.statement, kind) for kind in (ast.Chain, ast.Call, ast.Cast, ast.Index))
+        computes |= any(len(column.parts) > 1 for column in found(self.statement, ast.Column))
+        computes |= any("~" in test.operator for test in found(self.statement, ast.Compare))
+        is_query = bool(found(self.statement, ast.Select))
+        is_partial = isinstance(self.statement, ast.CreateIndex) and self.statement.where is not None
+        return self.dialect is not KVQL and (computes or is_query or is_partial or not self.dialect.has_editions)
 
     def run(self, session: Session) -> Result:
         index = self.statement

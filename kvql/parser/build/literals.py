@@ -65,6 +65,7 @@ def text(token: str, *, span: Span) -> Literal:
     return _literal(body, span)
 
 
+_LOCAL_TIME: Final = lazy_pattern(r"'\d{4}-\d\d-\d\d(?:[ T][\d:.]+)?'")
 _ESCAPE: Final = lazy_pattern(
     r"''|\\(?:(n)|(t)|(r)|(\\)|(')|x([0-9A-Fa-f]{2})|u([0-9A-Fa-f]{4})|U([0-9A-Fa-f]{8})|([\s\S]))"
 )
@@ -189,8 +190,10 @@ def timestamp(string: str, *, span: Span) -> Literal:
     return _literal(_read(spelt_timestamp, string, span), span)
 
 
-def zoned_timestamp(zone: bool, string: str, *, span: Span) -> Literal:
-    return timestamp(string, span=span)
+def zoned_timestamp(zone: bool, string: str, *, span: Span) -> Literal | Cast:
+    """Read a timestamp in an expression. As in PostgreSQL, one without an offset or WITH TIME ZONE is a local time."""
+    moment = timestamp(string, span=span)
+    return moment if zone or not _LOCAL_TIME.fullmatch(string) else typed_text("timestamp", string, span=span)
 
 
 def interval(string: str, *, span: Span) -> Literal:
@@ -375,7 +378,7 @@ def _shorten(text: str) -> str:
 
 BUILDERS: Final[dict[str, Any]] = {
     "bare_value": bare,
-    "any_timestamp": timestamp,
+    "any_timestamp": partial(zoned_timestamp, False),
     "true": partial(_literal, True),
     "false": partial(_literal, False),
     "null": partial(_literal, None),

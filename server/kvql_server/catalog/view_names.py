@@ -54,12 +54,8 @@ def sights(view: View) -> dict[str, Sight]:
 
 def request_of(view: View) -> pb.Request:
     """Return the query with the present names of its tables. A renamed one has its earlier name as an alias."""
-    from kvql.protocol import frozen_rules
-
-    serialized = a2b_base64(view.query)
-    request = pb.Request.FromString(serialized)
-    is_old = dialect_of(request).has_editions and not view.edition
-    request.frozen_rules = is_old and frozen_rules.affect_query(serialized)
+    request = pb.Request.FromString(a2b_base64(view.query))
+    request.frozen_rules = dialect_of(request).has_editions and not view.edition
     if not view.names:
         return request
     present = {old: new for old, new in zip(view.names, view.reads, strict=True) if old != new}

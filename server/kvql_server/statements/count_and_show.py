@@ -54,7 +54,7 @@ async def pattern_notices(
     transaction: Transaction, call: Call, namespace: str, command: pb.ListCommand
 ) -> list[Notice]:
     """Return a notice if the pattern misses keys because it uses ``*`` as a wildcard."""
-    if not (resembles_glob(command.pattern) and call.dialect.reports_slips):
+    if not resembles_glob(command.pattern):
         return []
     from kvql_server.sql.expressions.likely_mistakes import literal, reporting
 

@@ -20,7 +20,7 @@ class Checks:
         self.cleared: set[str] = set()
         self.replaced: set[tuple[str, str]] | None = None
         """The storages and keys of the rows that were deleted and then written again. It is None unless the statement
-        deletes parents under ``Dialect.acts_on_replaced_parents``."""
+        deletes parents under ``Dialect.writes_as_postgres``."""
         self.deferred: dict[Any, dict[Any, Any]] = {}
         """For each deferred constraint, the values that have broken it."""
         self.unvalidated: set[tuple[str, str]] = set()

@@ -91,7 +91,8 @@ def test_a_restored_table_keeps_its_rules(con):
 
 
 def test_show_create_names_the_rules_only_where_they_matter(con):
-    assert "PRAGMA" not in definition(con, "VIEW prices")
+    con.executescript("PRAGMA rules = kvql_0_10; CREATE TABLE plain (n int DEFAULT 0 CHECK (n >= 0))")
+    assert "PRAGMA" not in definition(con, "TABLE plain")
     with kvql.connect(":memory:", autocommit=True) as other:
         for name in ("TABLE t", "VIEW halves", "VIEW cheapest", "VIEW prices"):
             other.executescript(definition(con, name))
@@ -162,7 +163,19 @@ def test_an_old_index_with_another_meaning_does_not_stand_in_for_a_new_one(con):
     assert definition(con, "TABLE docs").count("UNIQUE INDEX") == 2
 
 
-def test_show_create_warns_if_a_division_has_no_translation(con):
+def test_a_division_of_fields_means_the_same_under_the_rules_of_postgresql(con):
     con.executescript("PRAGMA rules = postgres; CREATE VIEW other AS SELECT n / 2 AS half FROM docs")
-    with pytest.warns(kvql.ResultWarning, match="n / 2 keeps the fraction"):
-        con.execute("SHOW CREATE VIEW other")
+    assert "n / 2" in definition(con, "VIEW other")
+    assert con.execute("SELECT half FROM other").fetchall() == con.execute("SELECT n / 2 FROM docs").fetchall()
+
+
+def test_explain_names_an_old_index_that_a_rebuild_would_make_usable(con):
+    con.execute("""INSERT INTO main VALUES ('a', {"qty": 10, "name": "A"}), ('b', {"qty": "10", "name": "A"})""")
+    create = "CREATE INDEX large ON main (name) WHERE qty > 5"
+    con.executescript(f"PRAGMA rules = kvql_0_10; {create}")
+    query = "SELECT key FROM main WHERE qty > 5 AND name = 'A'"
+    assert con.execute(query).fetchall() == [("a",), ("b",)]
+    assert "index large follows the rules of 0.10" in con.execute(f"EXPLAIN {query}").fetchone()[1]
+    con.executescript(f"DROP INDEX large; {create}")
+    assert con.execute(f"EXPLAIN {query}").fetchone()[1].startswith("index main")
+    assert con.execute(query).fetchall() == [("a",), ("b",)]

@@ -118,12 +118,6 @@ def test_a_prepared_statement_notices_later_data(con: kvql.Connection) -> None:
     assert found(con, copy) == [REFUSED]
 
 
-@pytest.mark.parametrize(
-    "statement",
-    [
-        "SELECT nullif(name, 'ann') AS n FROM tokens ORDER BY n LIMIT 1",
-        "SELECT key FROM mixed WHERE value::text LIKE '%needle%'",
-    ],
-)
-def test_the_rules_of_postgresql_give_none(con: kvql.Connection, statement: str) -> None:
-    assert con.executescript(f"PRAGMA rules = postgres; {statement}").notices == []
+def test_the_rules_of_postgresql_refuse_to_search_a_summary(con: kvql.Connection) -> None:
+    with pytest.raises(kvql.ProgrammingError, match="only the summary"):
+        con.executescript("PRAGMA rules = postgres; SELECT key FROM mixed WHERE value::text LIKE '%needle%'")

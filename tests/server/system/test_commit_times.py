@@ -321,7 +321,7 @@ CONDITIONS = {
     "extract(minute FROM time) < 30": True,
     "date_trunc('second', time) = date_trunc('second', now() - 2s)": True,
     "time IN (now() - 2s, now() - 3s)": True,
-    "NOT (deleted = 0 AND time::text LIKE '%T05:%')": True,
+    "NOT (deleted = 0 AND time::text LIKE '% 05:%')": True,
     "CASE WHEN now() - time < 2s THEN updated ELSE 0 END > 0": True,
     "time > now() - updated * 1s": True,
     "now() - time < 65s": False,

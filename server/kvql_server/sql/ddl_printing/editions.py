@@ -6,13 +6,9 @@ Every expression that an earlier release has stored uses the frozen rules. But m
 
 from __future__ import annotations
 
-from binascii import a2b_base64
-
 from kvql.language.dialects import FROZEN, KVQL, Dialect, dialect_of
-from kvql.protocol import frozen_rules
-from kvql_server.catalog.records import Constraint, Field, Index, Namespace, View, formula_in
-from kvql_server.catalog.view_names import request_of
-from kvql_server.sql.expressions.partial_indexes import divides_fields
+from kvql_server.catalog.records import Constraint, Field, Index, Namespace, formula_in
+from kvql_server.sql.expressions.frozen_meaning import is_neutral
 
 Part = Field | Constraint | Index
 
@@ -29,17 +25,8 @@ def exported_dialect(part: Part, record: Namespace) -> Dialect:
     return FROZEN if dialect.has_editions and _has_one_meaning(part, record) else dialect
 
 
-def exported_view_dialect(view: View) -> Dialect:
-    """Do the same for the query of a view."""
-    dialect = dialect_of(request_of(view))
-    return FROZEN if dialect is KVQL and not frozen_rules.affect_query(a2b_base64(view.query)) else dialect
-
-
 def _has_one_meaning(part: Part, record: Namespace) -> bool:
     if isinstance(part, Field):
-        expressions = [part.default, part.generated]
-    elif isinstance(part, Constraint):
-        expressions = [part.check]
-    else:
-        expressions = [part.condition, *map(formula_in, part.paths)]
-    return not any(divides_fields(one, record.fields) for one in expressions if one)
+        return all(is_neutral(one, record.fields, part) for one in (part.default, part.generated) if one)
+    expressions = [part.check] if isinstance(part, Constraint) else [part.condition, *map(formula_in, part.paths)]
+    return all(is_neutral(one, record.fields) for one in expressions if one)

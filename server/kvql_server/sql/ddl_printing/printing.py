@@ -31,7 +31,6 @@ from kvql_server.sql.ddl_printing.expressions import Expressions, Place
 from kvql_server.sql.ddl_printing.name_qualification import USUAL, Spelling
 from kvql_server.sql.ddl_printing.operator_classes import default_class
 from kvql_server.sql.ddl_printing.queries import Queries, Table
-from kvql_server.sql.ddl_printing.to_kvql import ToKvql
 from kvql_server.sql.ddl_printing.to_postgres import ToPostgres
 from kvql_server.sql.ddl_printing.translation import Translation
 from kvql_server.sql.expressions.library import types
@@ -246,9 +245,9 @@ _Columns = tuple[str, tuple[Field, ...]]
 
 
 def _translation(source: Dialect, reader: Dialect) -> Translation:
-    if source.has_editions == reader.has_editions:  # a definition with frozen rules is printed as it was written
-        return Translation(source, source)
-    return ToPostgres(source, reader) if reader.prints_standard_sql else ToKvql(source, reader)
+    if source.has_editions and reader.prints_standard_sql:
+        return ToPostgres(source, reader)
+    return Translation(source, source)  # the script names the rules if they matter
 
 
 def _printed(source: Dialect, reader: Reader, rewrite: Callable[[Expressions], ast.Expression | ast.Select]) -> _Text:

@@ -15,6 +15,7 @@ import msgspec
 
 from kvql import ast
 from kvql.language.dialects import Dialect
+from kvql.support.patterns import lazy_pattern
 from kvql.values import Json, Type, as_json, display
 from kvql.values.sql_types import SqlType, named
 from kvql_server.sql.ddl_printing.translation import Changing, operands_of, reads_many_rows, type_named
@@ -34,6 +35,8 @@ from kvql_server.sql.expressions.to_syntax_tree import array_of, chained
 
 _ARITHMETIC: Final = ("+", "-", "*", "/", "%", "^")
 _EQUALITIES: Final = ("=", "<>", "IS DISTINCT FROM", "IS NOT DISTINCT FROM")
+_BOUNDARY: Final = lazy_pattern(r"\\[bB]")
+_CLASS: Final = lazy_pattern(r"\\[bBwWsS]|\[:")
 _ALTERNATIVES: Final = ("coalesce", "nullif", "greatest", "least")
 
 
@@ -65,6 +68,7 @@ class ToPostgres(Changing):
 
     def _rewritten(self, node: ast.Expression) -> ast.Expression | None:
         of = self.types.of
+        is_frozen = not self.source.resolves_overloads  # today's rules for typed operands are PostgreSQL's
         match node:
             case ast.Literal(value):
                 return self._constant(value)
@@ -75,30 +79,36 @@ class ToPostgres(Changing):
                 return self.operator(ast.Call("jsonb_build_object", tuple(operands)))
             case ast.Index(array, position) | ast.Chain(array, (("->", position),)):
                 if (element := self._element(array)) is None:
+                    if not is_frozen and is_json(of(array)) and not _arrow_in(array):
+                        return self.types.marked(chained(array, "->", position), JSONB)
                     member = self._member(array, position)
                     self._arrows += [member] if isinstance(node, ast.Chain) else []
                     return member
-                return self.types.marked(ast.Index(array, _from_one(array, position)), element)
+                subscript = _from_one(array, position) if is_frozen else position
+                return self.types.marked(ast.Index(array, subscript), element)
             case ast.Field(document, name):
                 return self._member(document, ast.Literal(name))
             case ast.IsTest(operand, ast.TestKind.MISSING, negated) if _arrow_in(operand):
                 return self.types.marked(ast.IsTest(_raw(operand), ast.TestKind.NULL, negated), BOOLEAN)
             case ast.Compare("^=", text, prefix):
                 return self._call("starts_with", BOOLEAN, self._placed(text, TEXT), self._placed(prefix, TEXT))
-            case ast.Cast(operand, ast.TypeName("char" | "character", ())):
+            case ast.Cast(operand, ast.TypeName("char" | "character", ())) if is_frozen:
                 return self.operator(ast.Cast(operand, ast.TypeName("text")))
-            case ast.Call("timezone", (zone, time)) if of(time).name in ("timestamp", "date"):
+            case ast.Call("timezone", (zone, time)) if is_frozen and of(time).name in ("timestamp", "date"):
                 local = self.types.cast(time, named("timestamp")) if of(time).name == "date" else time
                 moment = ast.Call("timezone", (ast.Literal("UTC"), local))
                 return self._call("timezone", named("timestamp"), zone, moment)
-            case ast.Chain(left, (("-", right),)) if of(left).name == of(right).name == "date":
+            case ast.Chain(left, (("-", right),)) if is_frozen and of(left).name == of(right).name == "date":
                 interval = self.operator(ast.Chain(self.types.cast(left, named("timestamp")), node.rest))
                 self._days[interval] = self.types.marked(node, INTEGER)
                 return interval
-            case ast.Chain(left, (("<<" | ">>", _),)) if of(left).name in ("int2", "int4"):
+            case ast.Chain(left, (("<<" | ">>", _),)) if is_frozen and of(left).name in ("int2", "int4"):
                 return self.operator(ast.Chain(self.types.cast(left, BIGINT), node.rest))
+            case ast.Compare("~" | "~*" | "!~" | "!~*", _, ast.Literal(str(pattern))):
+                if (_CLASS if is_frozen else _BOUNDARY).search(pattern):
+                    self.doubt(node, "matches other strings under these rules")
         placed = self._with_places(node)
-        return self._with_texts(placed) or self._checked(placed)
+        return (is_frozen and self._with_texts(placed)) or self._checked(placed)
 
     def _constant(self, value: Any) -> ast.Expression | None:
         if isinstance(value, Json | datetime | timedelta | float):

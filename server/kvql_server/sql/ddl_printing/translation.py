@@ -71,15 +71,15 @@ class Translation:
 
 
 class Changing(Translation):
-    """The part that ``to_kvql`` and ``to_postgres`` share."""
+    """Compares the types that two dialects give to each operator. ``to_postgres`` has the known differences."""
 
     def operator(self, node: ast.Expression) -> ast.Expression:
         if isinstance(node, ast.TryCast):  # its operand and type need the same changes as those of a plain cast
             cast = self.operator(ast.Cast(node.operand, node.type))
             assert isinstance(cast, ast.Cast)
             return self.types.marked(ast.TryCast(cast.operand, cast.type), type_named(cast.type))
-        if self.source.divides_fields_exactly != self.reader.divides_fields_exactly and self._divides_untyped(node):
-            self.doubt(node, f"{'keeps' if self.reader.divides_fields_exactly else 'drops'} the fraction here")
+        if self._divides_untyped(node):
+            self.doubt(node, "may round differently under these rules")
         new = self._rewritten(node)
         return self._checked(super().operator(node)) if new is None else new
 
@@ -118,7 +118,7 @@ class Changing(Translation):
     def _aggregate(self, node: ast.Call) -> ast.Expression:
         sql = self.types.of(node.arguments[0]) if node.arguments else UNKNOWN
         if node.name == "sum" and sql.name in ("int2", "int4"):
-            return self.types.cast(node, BIGINT if self.source.resolves_overloads else NUMERIC)
+            return self.types.marked(node, BIGINT) if self.source.resolves_overloads else self.types.cast(node, NUMERIC)
         if node.name in ("sum", "avg") and sql.category == "N":
             return self.types.marked(node, sql if sql.stored is Type.FLOAT else NUMERIC)
         if node.name in ("array_agg", "list"):

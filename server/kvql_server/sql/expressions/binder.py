@@ -104,6 +104,6 @@ def unwrapped(root: Node, rules: Rules) -> Node:
 
 
 def _resolve_cast(node: Node, source: OperandType, sizes: tuple[int, ...], rules: Rules) -> Cast:
-    return Cast(
-        source, target_of(node.name, sizes, is_postgres=rules.dialect.resolves_overloads), rules, node.is_try_cast
-    )
+    rules = rules.for_operands((source,))
+    target = target_of(node.name, sizes, is_postgres=rules.dialect.resolves_overloads)
+    return Cast(source, target, rules, node.is_try_cast)

@@ -79,11 +79,11 @@ def _as_alternative(builder: Builder, item: Item, wanted: OperandType) -> Item:
 
 def prepared(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:
     """Return the alternatives of ``coalesce`` or CASE as they are computed."""
-    return checked(builder, converted(builder, items))
+    return comparands.in_days(builder, converted(builder, items))
 
 
 def checked(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:
-    """Return alternatives whose constants are converted, with the code that depends on the other alternatives."""
+    """Return the arguments of ``greatest`` or ``least``, with a check for numbers beside a quoted constant."""
     return doubts.alternatives(builder, comparands.in_days(builder, items))
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -13,9 +14,9 @@ from kvql.language.names import short
 from kvql.support.patterns import lazy_pattern
 from kvql_server.request.running_request import SEARCH_COST, Work
 from kvql_server.sql.context import sql_context
-from kvql_server.sql.expressions import comparands, traps
+from kvql_server.sql.expressions import comparands
 from kvql_server.sql.expressions.code_fragments import Item, deepest
-from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.library import functions, pattern_rules
 from kvql_server.sql.expressions.library.functions import F, Scalar
 from kvql_server.sql.expressions.runtime import length_of
 
@@ -65,8 +66,20 @@ def prepared(builder: Builder, function: Scalar, operands: list[Item]) -> list[I
         elif parameter.is_pattern:
             known = out[at].known
             builder.extra += SEARCH_COST if known is None else builder.constants.derive(_search_cost, known).value
-            out[0], out[at] = traps.regex(builder, out[0], out[at])
+            out[at] = marked_pattern(builder, out[at])
     return out
+
+
+def marked_pattern(builder: Builder, pattern: Item) -> Item:
+    """Return a regular expression with the mark that selects the dialect's way of matching."""
+    dialect = builder.rules.dialect
+    if not dialect.has_unicode_patterns:
+        return pattern
+    mark = pattern_rules.with_word_boundaries if dialect.accepts_re2_syntax else pattern_rules.marked
+    if pattern.known is not None:
+        return replace(builder.known(builder.constants.derive(mark, pattern.known)), type=pattern.type)
+    builder.settle(pattern)
+    return Item(f"{builder.bind(mark)}({pattern.code})", pattern.depth + 1, pattern.type)
 
 
 def _search_cost(pattern: Any) -> int:

@@ -124,6 +124,8 @@ class Item:
     raw: str = ""
     """For a field of a JSON value: the Python code that reads the field. Its result is MISSING if the field is
     absent."""
+    unconverted: str = ""
+    """For an operand whose strings are read as numbers: the Python code without this conversion."""
     location: tuple[str, tuple[str | int, ...]] | None = None
     """For a field of a JSON value: the Python code that computes the JSON value, and the path to the field inside
     it."""

@@ -36,7 +36,9 @@ from kvql_server.sql.expressions import (
     binder,
     calls,
     collection_misuse_notices,
+    comparands,
     conditions,
+    operand_rules,
     own_order,
     quantifiers,
     result_types,
@@ -73,7 +75,17 @@ from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.memory_metering import ROW_BYTES_MAX, operand_bytes_max
 from kvql_server.sql.expressions.python_code_writer import CodeWriter
 from kvql_server.sql.expressions.scope import ARRAY, FIELDS, Columns, Found, Scope, source_of
-from kvql_server.sql.expressions.trees import CASTS, QUERIES, WILDCARDS, Node, Reference, blamed, mark_negated, of_slot
+from kvql_server.sql.expressions.trees import (
+    AS_KEY,
+    CASTS,
+    QUERIES,
+    WILDCARDS,
+    Node,
+    Reference,
+    blamed,
+    mark_negated,
+    of_slot,
+)
 from kvql_server.sql.expressions.typed_tree import Bindings
 from kvql_server.sql.expressions.weights import COMPARISONS, is_heavy, long
 
@@ -190,8 +202,8 @@ class Builder(CodeWriter):
         """The names of the fields that may be refused as misspelt. ``value['name']`` doesn't add to them."""
         self.field_references: dict[tuple[str, tuple[str | int, ...]], Reference] = {}
         """How the statement first names each of these fields, by its key in ``paths``."""
-        self.padded_keys: dict[str, str] = {}
-        """The primary key column of each table whose keys are padded integers, by the code of its key."""
+        self.padded_keys: dict[str, Callable[[Sequence[str]], Sequence[str]]] = {}
+        """For each table whose keys are padded integers, by the code of its key: the function that pads digits."""
         self.is_lenient = False
         """Whether a constant that cannot be converted stays as it is. Otherwise the statement fails."""
         self._new_values: set[Node] = set()
@@ -229,7 +241,7 @@ class Builder(CodeWriter):
 
     @property
     def reports_slips(self) -> bool:
-        return self.shows_notices and self.rules.dialect.reports_slips
+        return self.shows_notices
 
     @property
     def is_stored(self) -> bool:
@@ -281,13 +293,15 @@ class Builder(CodeWriter):
             item = replace(item, type=item.type.with_origin(Origin.LISTED))
         if not self.rules.dialect.infers_literal_types:
             return item
+        if self.rules.dialect.for_documents is not None and item.type.origin is not Origin.LISTED:
+            return item  # ``operand_rules`` marks an integer where its width matters
         from kvql_server.sql.expressions.postgres import conversions
 
         return conversions.literal(self, item)
 
     def placed(self, item: Item, name: str) -> Item:
         """Return an operand as it is meant where the type with this name is needed."""
-        if not self.rules.dialect.infers_literal_types:
+        if item.type.only is Type.BOOLEAN or not self.rules.for_operands((item.type,)).dialect.infers_literal_types:
             return item
         from kvql_server.sql.expressions.postgres import conversions
 
@@ -301,13 +315,13 @@ class Builder(CodeWriter):
             from kvql_server.sql.expressions import file_times
 
             item = file_times.for_field(self, item, field)
-        if self.rules.dialect.casts_on_assignment:
+        if operand_rules.needs_assignment_cast(self.rules, item, field):
             from kvql_server.sql.expressions.postgres import assignments
 
             return assignments.for_field(self, item, field)
         # columns can have values that KVQL's rules would not store: JSON scalars, and NaN
         source = item.type.declared if item.type.origin in (Origin.JSONB, Origin.FLOAT_COLUMN) else None
-        if source is None or (adapt := adapter(source, field, self.rules)) is None:
+        if source is None or (adapt := adapter(source, field, self.rules.for_operands((item.type,)))) is None:
             return item
         self.settle(item)
         function = self.bind(lambda value: None if value is None else adapt(value))
@@ -521,7 +535,8 @@ class Builder(CodeWriter):
         if step.flags & VIEW_RULES:
             return view_dialect_boundaries.result(self, step, children)
         if node.value is not None:
-            return own_order.applied(self, node.value, children[0])
+            item = own_order.applied(self, node.value, children[0])
+            return comparands.with_key_type(item, children[0]) if node.name == AS_KEY else item
         if any(child.label for child in children):
             labelled = [(child.label, replace(child, label="")) for child in children]
             children = calls.in_order(node.name, labelled, self.constant)
@@ -548,6 +563,19 @@ class Builder(CodeWriter):
                 self.paths[item.location].is_optional = True
 
     def _by_rules(self, step: pb.Step, name: str, children: list[Item], plain: Callable[[list[Item]], Item]) -> Item:
+        """Translate an operator under the rules that its operands call for."""
+        rules = self.rules
+        if rules.dialect.for_documents is not None and operand_rules.are_for_documents(step, name, children):
+            given = operand_rules.for_documents(self, step, name, children)
+            self.rules = OWN
+        else:
+            given = operand_rules.for_postgres(self, step, name, children)
+        try:
+            return self._by_dialect(step, name, given, plain)
+        finally:
+            self.rules = rules
+
+    def _by_dialect(self, step: pb.Step, name: str, children: list[Item], plain: Callable[[list[Item]], Item]) -> Item:
         """Translate an operator. The types that KVQL has only from PostgreSQL always follow its rules."""
         is_foreign = self.rules.dialect.resolves_overloads or (step.op == pb.OP_CAST and _names_objects(name))
         if any(child.is_star for child in children):
@@ -703,6 +731,8 @@ class Builder(CodeWriter):
 
             return conversions.cast(self, self.known(now), named(_CLOCK_TYPES[name]))
         time = self.known(self.constants.derive(_midnight, now) if name == "current_date" else now)
+        if name != "current_timestamp" and self.rules.dialect.has_exact_types:
+            return replace(time, type=of_type(named(_CLOCK_TYPES[name])))
         return replace(time, type=time.type.with_origin(Origin.DATE)) if name == "current_date" else time
 
     def field_or(self, value: str, found: Found, own: Item) -> Item:

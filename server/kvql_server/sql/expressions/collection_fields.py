@@ -40,9 +40,10 @@ def _member_fields() -> Callable[[Any], Any]:
 
 
 def _hash_fields(builder: Builder) -> Callable[[Any], Any]:
-    """Return a function that passes values on, and reports a hash whose fields are not in its value."""
+    """Return a function that passes values on, and refuses a hash whose fields are not in its value."""
     request = None if builder.call is None else builder.call.statement
     chooses_writes = request is not None and (properties_of(request).searches_rows or request.HasField("restore"))
+    refuses = chooses_writes or builder.may_refuse  # a stored view keeps its result
     warning = WarningNotice(
         "the statement cannot read the fields of a large hash, because they are stored as separate members",
         "read the fields with MEMBERS OF, or skip large hashes by starting the condition with key.type <> 'HASH'",
@@ -50,7 +51,7 @@ def _hash_fields(builder: Builder) -> Callable[[Any], Any]:
 
     def checked(value: Any) -> Any:
         if is_head(value) and Head.of(value).kind == HASH:
-            if chooses_writes:
+            if refuses:
                 raise errors.error(errors.WRONG_OBJECT, warning.message, hint=warning.hint)
             if warning not in builder.notes:
                 builder.notes.append(warning)

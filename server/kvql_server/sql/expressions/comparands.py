@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.names import sql_name
 from kvql.result import WarningNotice
 from kvql.values import Json, Type
 from kvql.values.json_text import JSON_NULL
@@ -33,6 +32,7 @@ from kvql_server.sql.expressions.library.operand_types import (
     of_type,
     united,
 )
+from kvql_server.sql.expressions.library.spelt_values import spelt_number
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
@@ -52,10 +52,42 @@ def meet(builder: Builder, operands: Sequence[Item], *, is_ordered: bool = False
         builder.needs_rows = True
         operands = [_as_timestamp(builder, item) if item.type.times else item for item in operands]
     met = _converted_for(builder, _beside_floats(builder, operands), is_ordered=is_ordered)
+    if builder.rules.dialect.reads_spelt_values:
+        met = _with_spelt_numbers(builder, met)
     if builder.rules.dialect.has_json_scalars or not _asks_for_null(builder, met, is_ordered=is_ordered):
         return met
     builder.needs_rows = True
     return [with_json_null(builder, item) for item in met]
+
+
+def _with_spelt_numbers(builder: Builder, operands: list[Item]) -> list[Item]:
+    """Let ``price > 5`` find the string ``"9.99"``, and ``qty = '10'`` the number 10."""
+    subject, *others = operands
+    fields, constants = (others, [subject]) if subject.is_constant else ([subject], others)
+    if not all(map(_is_written, constants)) or not any(map(_has_numbers_and_strings, fields)):
+        return operands
+    has_number = any(item.kind in operators.NUMBERS for item in constants)
+
+    def meant(item: Item) -> Item:
+        if item.kind is str:
+            return converted(builder, item, operand_coercion.with_number)
+        return _as_spelt_number(builder, item) if has_number and item.code and _has_numbers_and_strings(item) else item
+
+    return [*map(meant, operands)]
+
+
+def _is_written(item: Item) -> bool:
+    """Return whether an operand is a constant whose type is open to conversion. A cast to text or JSON fixes it."""
+    return item.is_constant and not item.type.is_json and (item.is_given or item.kind is not str)
+
+
+def _has_numbers_and_strings(item: Item) -> bool:
+    return not item.is_constant and Type.TEXT in item.types and Type.INTEGER in item.types
+
+
+def _as_spelt_number(builder: Builder, item: Item) -> Item:
+    code = f"{builder.bind(spelt_number)}({item.code})"
+    return replace(item, code=code, depth=item.depth + 1, unconverted=item.code)
 
 
 def _beside_floats(builder: Builder, operands: Sequence[Item]) -> Sequence[Item]:
@@ -80,7 +112,7 @@ def rows_beside(builder: Builder, subquery: Item, values: Sequence[Item]) -> Ite
     columns = []
     for column, value in zip(subquery.rows, values, strict=True):
         sql = implicit.to_compare(column.type, value.type, builder.rules)
-        if value.is_constant and not builder.rules.dialect.resolves_overloads:
+        if value.is_constant and not builder.rules.for_operands((column.type,)).dialect.resolves_overloads:
             sql = None
         if not value.is_given and (read := implicit.item_form(column.type, value.type)):
             conversions.append(read)
@@ -100,9 +132,9 @@ def _converted_for(builder: Builder, operands: Sequence[Item], *, is_ordered: bo
     if any(item.type.is_as_json for item in operands):
         return [as_json(builder, item) for item in operands]
     subject, *others = _beside_times(builder, _beside_time_texts(builder, in_days(builder, operands)))
-    as_key = partial(operand_coercion.as_key, is_ordered=is_ordered)
-    for key, numbers in ((subject, others), *[(item, [subject]) for item in others if item.names_key]):
-        _refuse_unpadded(builder, key, numbers, is_ordered=is_ordered)
+    key = subject if subject.names_key else others[0] if others else subject
+    pad = builder.padded_keys.get(key.code) if builder.rules.dialect.reads_spelt_values else None
+    as_key = partial(operand_coercion.as_key, is_ordered=is_ordered, pad=pad)
     if subject.names_key:
         return [subject, *[item if item.kind in (None, str) else converted(builder, item, as_key) for item in others]]
     if subject.kind not in (None, str) and all(item.names_key for item in others):
@@ -111,22 +143,10 @@ def _converted_for(builder: Builder, operands: Sequence[Item], *, is_ordered: bo
     return [_read(builder, subject, wanted_by(others)), *[_read(builder, item, wanted) for item in others]]
 
 
-def _refuse_unpadded(builder: Builder, key: Item, others: Sequence[Item], *, is_ordered: bool) -> None:
-    """Raise 42883 if a number is compared with the key of a table, and would miss it because of its leading zeros."""
-    column = builder.padded_keys.get(key.code)
-    if column is None or is_ordered or not builder.may_refuse:
-        return
-    for number in [item.known for item in others if item.known is not None and item.kind is int]:
-        if builder.constants.derive(_needs_padding, number).value:
-            raise errors.error(
-                errors.UNKNOWN_FUNCTION,
-                "cannot compare the key of a table with a number, because the key is a string with leading zeros",
-                hint=f"compare the primary key column {sql_name(column)} instead of key",
-            )
-
-
-def _needs_padding(number: int) -> bool:
-    return 0 <= number < 10**11
+def with_key_type(converted: Item, given: Item) -> Item:
+    """Return the result of ``as_key``, which has strings in place of the numbers of its operand."""
+    stored = given.types - NUMBERS | {Type.TEXT}
+    return replace(converted, type=OperandType(stored), column=given.column, location=given.location)
 
 
 def _asks_for_null(builder: Builder, operands: list[Item], *, is_ordered: bool) -> bool:
@@ -410,6 +430,8 @@ def never_equal(subject: Item, other: Item) -> Error:
         hint = "write bytes as x'00ff', or convert a string with ::bytea"
     if left.type.only is Type.TEXT and right.is_given and right.types <= NUMBERS:
         hint = "strings must be in single quotes"
+    if name == "ttl" and right.type.only is Type.INTERVAL:
+        hint = "for the time until a pair expires, use key.ttl"
     return errors.error(errors.UNKNOWN_FUNCTION, f"this comparison can never match: {what}", hint=hint)
 
 

@@ -12,7 +12,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
-from kvql_server.sql.expressions import access_path, doubts, own_order, traps, untyped
+from kvql_server.sql.expressions import access_path, calls, doubts, own_order, untyped
 from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.code_fragments import (
     HAS_ESCAPE,
@@ -44,6 +44,7 @@ from kvql_server.sql.expressions.library.operand_coercion import NUMBERS, Quoted
 from kvql_server.sql.expressions.library.operand_types import TRUTH_TYPE
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.pattern_rules import for_operator
+from kvql_server.sql.expressions.library.spelt_values import spelt_number
 from kvql_server.sql.expressions.runtime import compiled_like
 from kvql_server.sql.expressions.trees import Node, walk
 
@@ -208,9 +209,10 @@ def compare(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     is_timed = op in _ORDERINGS and check != "{0}"
     left = builder.name("t")
     direct = check.format(f"{left} {python} {b.code}", left) if is_timed else f"{left} {python} {b.code}"
-    if_same = f"{direct} if type({left} := {a.code}) is {same.__name__}"
-    test = f"({if_same} else {call(left, is_condition=True)} is True)"
-    code = f"({if_same} else {call(left)})"
+    if_same = f"{direct} if type({left} := {a.unconverted or a.code}) is {same.__name__}"
+    other = f"{builder.bind(spelt_number)}({left})" if a.unconverted else left
+    test = f"({if_same} else {call(other, is_condition=True)} is True)"
+    code = f"({if_same} else {call(other)})"
     return Item(code, depth, TRUTH_TYPE, path, test=test, mismatch=wrong, comparison=comparison)
 
 
@@ -241,7 +243,8 @@ def equality(
 
 def refuse_mismatch(builder: Builder, subject: Item, others: Sequence[Item]) -> None:
     """Raise 42883 if the type of a column or expression shows that it can never match one of the others."""
-    for other in others if builder.may_refuse and builder.reports_slips else ():
+    # The PostgreSQL port has checked the types already, and its catalog compares some that KVQL stores differently.
+    for other in others if builder.may_refuse and builder.reports_slips and builder.rules.dialect.has_editions else ():
         if can_be_equal(subject, other) or (subject.is_constant and other.is_constant):
             continue
         if _adds_string(subject) or _adds_string(other):
@@ -414,7 +417,7 @@ def match(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     builder.extra += 10
     insensitive = bool(step.flags & INSENSITIVE)
     _searched(builder, operand, "~*" if insensitive else "~", pattern)
-    operand, pattern = operands = list(traps.regex(builder, operand, pattern))
+    pattern = calls.marked_pattern(builder, pattern)
     if not pattern.is_constant:
         code = f"match({operand.code}, {pattern.code}, {insensitive}, skipped, {row_of(builder, operand)})"
         return _negated(step, Item(code, deepest(operands), TRUTH_TYPE))

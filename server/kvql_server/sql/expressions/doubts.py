@@ -18,7 +18,6 @@ from kvql_server.sql.expressions.comparands import can_be_equal, name_of, path_t
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.library.date_string_comparisons import UNNAMED
 from kvql_server.sql.expressions.library.operand_coercion import NUMBERS, Quoted
-from kvql_server.sql.expressions.library.surprises import Comparison
 from kvql_server.sql.expressions.library.type_mismatch_detection import (
     Computed,
     Site,
@@ -61,7 +60,7 @@ def may_be_date(subject: Item, dialect: Dialect) -> bool:
     if may_be_time(subject):
         return True
     is_text = Type.TEXT in subject.types and not subject.is_constant and not subject.names_key
-    return is_text and dialect.doubts_dates_in_texts
+    return is_text and dialect.has_editions
 
 
 def reads_times(builder: Builder, subject: Item, others: Sequence[Item], *, is_ordered: bool = False) -> bool:
@@ -76,9 +75,7 @@ def _site(builder: Builder, subject: Item, *, is_negated: bool) -> str:
     return builder.bind(_site_of(builder, subject, is_negated=is_negated))
 
 
-def _site_of(
-    builder: Builder, subject: Item, *, is_negated: bool, is_quiet: bool = False, comparison: Comparison | None = None
-) -> Site:
+def _site_of(builder: Builder, subject: Item, *, is_negated: bool, is_quiet: bool = False) -> Site:
     refuses = builder.writes or builder.clause in ("SET", "ON CONFLICT")
     defers = refuses and builder.defers is not None
     if defers:
@@ -86,9 +83,9 @@ def _site_of(
     name = name_of(subject) or UNNAMED
     is_text = not may_be_time(subject)
     path = path_to(subject) if builder.checks_mistakes else None
-    return Site(
-        name, builder.step, is_negated != builder.is_negated, refuses, defers, is_quiet, is_text, path, comparison
-    )
+    is_opposite = is_negated != builder.is_negated
+    converts = builder.rules.dialect.reads_spelt_values
+    return Site(name, builder.step, is_opposite, refuses, defers, is_quiet, is_text, path, converts)
 
 
 def equality(builder: Builder, operands: Sequence[Item], *, is_negated: bool = False) -> str:
@@ -98,14 +95,12 @@ def equality(builder: Builder, operands: Sequence[Item], *, is_negated: bool = F
     given = _written_constants(others)
     is_timed = reads_times(builder, subject, others)
     if subject.is_constant or not (is_timed or any(_OTHER_TYPES[one.kind] & subject.types for one in given)):
-        return untyped.beside_folded(builder, subject, others)
-    constants = builder.constants.derive(Twins, *given)
-    twins = builder.variable(constants)
+        return "{0}"
+    twins = builder.variable(builder.constants.derive(Twins, *given))
     is_quiet = not all(can_be_equal(subject, other) for other in others)
-    comparison = untyped.comparison(builder, [subject, *[item for item in others if item.is_given]], constants)
-    site = builder.bind(_site_of(builder, subject, is_negated=is_negated, is_quiet=is_quiet, comparison=comparison))
-    row = "None" if comparison is None or builder.scope.namespace is None else "e"
-    return f"{twins}.unequal{'_times' * is_timed}({{0}}, {{1}}, {site}, skipped, {row})"
+    site = builder.bind(_site_of(builder, subject, is_negated=is_negated, is_quiet=is_quiet))
+    method = "unequal_times" if is_timed else "unequal"
+    return f"{twins}.{method}({{0}}, {{1}}, {site}, skipped)"
 
 
 def ordering(builder: Builder, op: int, operands: Sequence[Item], *, is_negated: bool = False) -> str:
@@ -184,7 +179,7 @@ def _has_twins(*constants: Any) -> bool:
 
 
 def alternatives(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:
-    """Return the alternatives of ``coalesce``, CASE or ``greatest``. They report a number or truth value beside a text
+    """Return the arguments of ``greatest`` or ``least``. They refuse a number or truth value beside a text
     constant that spells one, as in ``greatest(qty, '0')``."""
     texts = [known for known in _written_constants(items) if known.kind is str]
     mixed = [not item.is_constant and Type.TEXT in item.types and bool(item.types & NUMBERS) for item in items]

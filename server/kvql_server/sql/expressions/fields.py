@@ -47,6 +47,8 @@ class _Missing:
 
 
 MISSING: Final = _Missing()
+UNCHANGED: Final = object()
+"""The new value of an assignment that leaves its target alone."""
 EACH: Final = INTEGER_MAX + 1
 """The step ``[*]`` in a path. It is an index that no statement can write, so code that only follows names treats it
 like any other index."""

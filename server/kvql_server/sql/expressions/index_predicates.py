@@ -29,6 +29,8 @@ from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.operand_coercion import Quoted
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType
 from kvql_server.sql.expressions.library.operators import compare
+from kvql_server.sql.expressions.library.spelt_values import LENGTH_MAX, shortest_spellings, with_zero
+from kvql_server.sql.expressions.library.type_mismatch_detection import days_around
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.runtime import compiled_like
@@ -77,10 +79,12 @@ class Restriction(NamedTuple):
     allows_others: bool = False
     """Whether values of another type than the constants can satisfy it, too, as a text can beside a time."""
     doubted: tuple[Any, ...] = ()
-    """Values that do not satisfy it, but for which the statement has a notice (``library.type_mismatch_detection``).
+    """Values that do not satisfy it, but that make the statement fail (``library.type_mismatch_detection``).
     For a range, these are its ends if they must be further apart."""
     then: Restriction | None = None
     """See ``Written.then``."""
+    spelt: tuple[tuple[str, str], ...] = ()
+    """For an equality: the ranges of strings that may spell one of the constants, each with both of its ends."""
 
 
 class _Field(NamedTuple):
@@ -210,7 +214,7 @@ class _Reader:
         subject = term.subject
         if comparison.is_negated or comparison.operator not in _COMPARISONS or (field := self._field(subject)) is None:
             return None
-        if field.type.sql == _JSONB and (formula_in(field.path) or self._rules.dialect.has_json_scalars):
+        if field.type.sql == _JSONB and (formula_in(field.path) or self._rules.keeps_json_null(field.type)):
             if comparison.operator in _RANGES or not field.path:
                 return None
             field = field._replace(as_json=True)
@@ -228,7 +232,7 @@ class _Reader:
         constants = [one.known for one in term.arguments[1:] if one.known is not None]
         if len(constants) < len(term.children) - 1 or Type.TEXT not in field.type.stored:
             return None
-        if field.type.is_json and self._rules.dialect.has_json_scalars:
+        if self._rules.keeps_json_null(field.type):
             return None
         return Written(term.op, field, self._places(constants), self._rules)
 
@@ -281,7 +285,7 @@ def _is_indexed_as_compared(field: OperandType, rules: Rules) -> bool:
     sql = field.sql
     if sql is None:
         return True
-    if class_of(sql).names_objects or (sql.name == "json" and rules.dialect.has_json_scalars):
+    if class_of(sql).names_objects or (sql.name == "json" and rules.keeps_json_null(field)):
         return False
     if sql.element is not None and sql.element.stored is Type.INTERVAL:
         return False
@@ -333,7 +337,11 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
             op, values = pb.OP_BETWEEN, [min(values), max(values)]
         return [Restriction(field.path, op, tuple(values), written, True)] if op in _RANGES else []
     has_twins = len(field.type.stored) > 1
-    if Quoted in kinds and op in _RANGES:
+    if Quoted in kinds and op in _RANGES and not (has_twins and has_time(values)):
+        if all(type(one) is not Quoted or type(one.other) is Decimal for one in values):
+            return [
+                Restriction(field.path, op, tuple(plain), written)
+            ]  # every search for a range reads other types too
         return [Restriction(field.path, op, tuple(plain), written, True)]
     if op == pb.OP_LIKE and type(values[0]) is str:
         escape = values[1] if len(values) > 1 else "\\"
@@ -343,12 +351,16 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
         if field.type.declared is not None and field.type.declared.name == "bpchar":
             values = [values[0].rstrip(" ")]  # the spaces may be padding, which an index lacks
     if op == pb.OP_EQ:
-        doubted = tuple(type_mismatch_detection.doubted(values)) if has_twins else ()
-        return [Restriction(field.path, op, tuple(operand_coercion.meanings(values)), written, False, doubted)]
-    if op in _RANGES and has_twins and is_misleading(op, values):
-        low, high = [one[:10] if type_mismatch_detection.time_of(one) else None for one in (values[0], values[-1])]
-        ends = low or values[0], high + "U" if high else values[-1]  # these include all texts of the day
-        return [Restriction(field.path, op, tuple(values), written, doubted=ends)]
+        meanings = tuple(operand_coercion.meanings(values))
+        if not has_twins:
+            return [Restriction(field.path, op, meanings, written)]
+        booleans = [one for value in values for one in type_mismatch_detection.twins_of(value) if _is_flag(one, value)]
+        return [Restriction(field.path, op, meanings, written, doubted=tuple(booleans), spelt=_spelt(values))]
+    if op in _RANGES and has_twins and has_time(values):
+        low, high = [days_around(one) if has_time([one]) else (one, one) for one in (values[0], values[-1])]
+        return [
+            Restriction(field.path, op, tuple(plain), written, Quoted in kinds, doubted=(str(low[0]), str(high[1])))
+        ]
     if written.then is not None and not has_twins:
         then = next(iter(restricted(written.then, constants)), None)
         return [Restriction(field.path, op, tuple(values), written, then=then)]
@@ -386,10 +398,29 @@ def _of_texts(written: Written, texts: Sequence[Any]) -> list[Restriction]:
     return [Restriction(written.field.path, pb.OP_EQ, (*texts, *type_mismatch_detection.doubted(texts)), written)]
 
 
-def is_misleading(op: int, constants: Sequence[Any]) -> bool:
-    """Return whether a constant is a time that compares wrongly with texts of its day in JSON's usual spelling."""
-    *first, last = constants
-    if op in (pb.OP_EQ, pb.OP_IN):
-        return any(type_mismatch_detection.is_misleading(one, includes_equal=True) for one in constants)
-    is_wrong = type_mismatch_detection.is_misleading(last, includes_equal=op not in (pb.OP_LT, pb.OP_GE))
-    return is_wrong or any(type_mismatch_detection.is_misleading(one, includes_equal=False) for one in first)
+def has_time(constants: Sequence[Any]) -> bool:
+    """Return whether a constant is a time in ISO 8601, which documents can spell in many ways."""
+    return any(map(type_mismatch_detection.time_of, constants))
+
+
+def _is_flag(twin: Any, constant: Any) -> bool:
+    return bool in (type(twin), type(constant))
+
+
+def _spelt(constants: Sequence[Any]) -> tuple[tuple[str, str], ...]:
+    """Return the ranges for ``Restriction.spelt``."""
+    ranges: list[tuple[str, str]] = []
+    for constant in constants:
+        if type(constant) in (int, Decimal, float):
+            for spelling in shortest_spellings(constant):
+                longer = with_zero(spelling)
+                ranges += [(spelling, spelling), (longer, longer + "0" * LENGTH_MAX)]
+        elif has_time([constant]):
+            first, last = days_around(constant)
+            day = type_mismatch_detection.time_of(constant)
+            assert day is not None
+            # On the day before and the day after, only strings with a clock can spell the same time.
+            middle = day.date().isoformat()
+            ranges += [(f"{first} ", f"{first}~"), (f"{last[:-1]} ", last)]
+            ranges.append((f"{middle} " if constant == middle else middle, f"{middle}~"))
+    return tuple(ranges)

@@ -29,7 +29,7 @@ def ordered_type(operand: OperandType, rules: Rules = OWN) -> DataType | None:
 
         return FileTimes(operand.times[1])
     sql = operand.sql if operand.is_json else operand.declared
-    record = None if sql is None else types.of(sql, rules)
+    record = None if sql is None else types.of(sql, rules.for_operands((operand,)))
     return None if record is None or record.sortable is None else record
 
 

@@ -31,11 +31,10 @@ from kvql_server.sql.expressions.index_predicates import Condition, Restriction
 from kvql_server.sql.expressions.library import implicit, types
 from kvql_server.sql.expressions.library.arrays import texts_in
 from kvql_server.sql.expressions.library.casts import TRUTHS
-from kvql_server.sql.expressions.library.environment import OWN, Rules
+from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.scope import Scope
 from kvql_server.sql.expressions.trees import CASTS, terms_of, walk
 from kvql_server.sql.expressions.typed_tree import TypedNode
-from kvql_server.sql.expressions.untyped import keeps_fraction
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.canonical import Form
@@ -200,19 +199,6 @@ def bind_stored(stored: str, scope: Scope, rules: Rules) -> TypedNode:
     return binder.bind(builder, tree_of(decoded(stored)))
 
 
-@lru_cache(maxsize=1024)
-def divides_fields(stored: str, fields: tuple[Field, ...]) -> bool:
-    """Return whether a stored expression of a table has a division that the frozen rules compute in another way."""
-    if not uses(decoded(stored), (pb.OP_DIVIDE,)):
-        return False
-    try:
-        root = bind_stored(stored, Scope("", fields), OWN)
-    except Error:  # it needs a running statement, as ``nextval`` does
-        return True
-    divisions = [node for node in walk([root], bool) if node.op == pb.OP_DIVIDE]
-    return any(keeps_fraction([one.item for one in node.children], OWN.dialect) for node in divisions)
-
-
 def with_all_constants(where: Condition) -> Condition:
     """Return a condition that has every constant which ``terms`` reads, so that a prepared statement renews it."""
     constants: list[Known[Any]] = []
@@ -238,6 +224,13 @@ def terms(where: Condition, scope: Scope, found: Sequence[Restriction] = ()) -> 
 @lru_cache(maxsize=1024)
 def keeps_meaning(condition: str, fields: tuple[Field, ...], dialect: Dialect, rules: Rules) -> bool:
     """Return whether the condition of an index with this dialect means the same in a query with these rules."""
+    if dialect is not rules.dialect and not (dialect.reads_spelt_values and rules.dialect.reads_spelt_values):
+        from kvql_server.sql.expressions.frozen_meaning import is_neutral
+
+        if dialect.has_editions and rules.dialect.has_editions:
+            return is_neutral(condition, fields)
+        if not fields and not is_neutral(condition, fields):
+            return False
     if fields:
         from kvql_server.sql.expressions.portable import has_one_meaning  # few programs need it
 

@@ -12,7 +12,6 @@ from decimal import Decimal
 from typing import Any, Final
 
 from kvql.errors import Error
-from kvql.protocol import frozen_rules
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import SqlType, named
@@ -48,8 +47,6 @@ def has_one_meaning(condition: Node, scope: Scope, first: Rules, second: Rules) 
     """Return whether both rules surely give a condition the same result in every row."""
     if first == second:
         return True
-    if first.dialect.has_editions and second.dialect.has_editions:  # the frozen rules and today's
-        return not any(one.op in frozen_rules.AFFECTED for one in walk([condition], bool))
     tests = [one for one in walk([condition], lambda one: one.op in _LOGIC) if one.op not in _LOGIC]
     try:
         return all(_is_portable(test, scope, first, second) for test in tests)

@@ -1,24 +1,20 @@
-"""Add notices to expressions that look like PostgreSQL's, but have another result by design, and choose
-those in which the package ``likely_mistakes`` looks for slips."""
+"""Add checks to expressions that may be mistakes, such as those that the package ``likely_mistakes`` recognizes."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.result import Notice, WarningNotice
+from kvql.result import Notice
 from kvql.support.patterns import lazy_pattern
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql_server.sql.expressions.code_fragments import INSENSITIVE, Item
-from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.fields import resembles_path
 from kvql_server.sql.expressions.library.arrays import is_array
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, Origin
-from kvql_server.sql.expressions.library.pattern_rules import POSTGRES
 from kvql_server.sql.expressions.library.refusals import Refusal
 from kvql_server.sql.expressions.trees import CASTS, EACH_STEPS, Node
 
@@ -26,54 +22,12 @@ if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
     from kvql_server.sql.expressions.library.operators import Skipped
 
-_ESCAPE: Final = lazy_pattern(r"\\(.)|\[:\^?(alpha|alnum|lower|upper|word|graph|print|space|blank|punct):\]", re.DOTALL)
-_LETTERS: Final = re.compile(r"[^\W\0-\x7f]")
-_SPACES: Final = re.compile(r"[^\S\0-\xa0]")
-_SIGNS: Final = re.compile(r"[^\w\s\0-\x7f]")
-_BEYOND: Final = {
-    **dict.fromkeys(("w", "W", *"bByYmM", "alpha", "alnum", "lower", "upper", "word"), _LETTERS),
-    **dict.fromkeys(("s", "S", "space", "blank"), _SPACES),
-    **dict.fromkeys(("graph", "print"), re.compile(r"[^\0-\x9f]")),
-    "punct": _SIGNS,
-}
-"""For each class of a regular expression, the characters that it has in PostgreSQL, but not in RE2."""
-_ASCII: Final = WarningNotice(
-    "classes such as \\w and [:alpha:] match only ASCII, but the data contains non-ASCII characters",
-    "use \\pL for any letter, [\\pL\\pN_] for \\w, and \\pZ for any space",
+_LOCAL_TIME: Final = lazy_pattern(r"[0-9-]{10}[T ][0-9:.]+")
+_UNKNOWN_ZONE: Final = Refusal(
+    "AT TIME ZONE is ambiguous for a string without an offset",
+    "if the strings are local times in that zone, cast them with ::timestamp; if they are in UTC, use ::timestamptz",
+    "42725",
 )
-_ZONE: Final = WarningNotice(
-    "AT TIME ZONE treats a timestamp without a time zone as UTC, and converts it to local time in the given zone",
-    "for a local time, include the offset, as in '2026-07-01 12:00+02'; if you mean UTC, add ::timestamptz",
-)
-_WITHOUT_ZONE: Final = lazy_pattern(r"[0-9-]{10}[T ][0-9:.]+")
-
-
-def _missed(pattern: Any) -> set[re.Pattern[str]]:
-    if not isinstance(pattern, str) or pattern.startswith(POSTGRES):
-        return set()
-    return {_BEYOND[name] for name in map("".join, _ESCAPE.findall(pattern)) if name in _BEYOND}
-
-
-def _has_class(pattern: Any) -> bool:
-    return bool(_missed(pattern))
-
-
-def searched(text: Any, pattern: Any, skipped: Skipped) -> Any:
-    """Return a text, and report it if it has characters that a class of the regular expression does not know."""
-    if type(text) is str and not text.isascii() and any(one.search(text) for one in _missed(pattern)):
-        skipped.doubts[_ASCII] = _ASCII
-    return text
-
-
-def regex(builder: Builder, text: Item, pattern: Item) -> tuple[Item, Item]:
-    """Return the operands of a search for a regular expression, with a check for classes that match only ASCII."""
-    if pattern.known is not None:
-        if not builder.constants.derive(_has_class, pattern.known).value:
-            return text, pattern
-        return _wrapped(text, f"{builder.bind(searched)}({text.code}, {pattern.code}, skipped)"), pattern
-    left, right = builder.name("t"), builder.name("t")
-    code = f"({builder.bind(searched)}({left}, ({right} := {pattern.code}), skipped), {right})[1]"
-    return _wrapped(text, f"({left} := {text.code})"), _wrapped(pattern, code)
 
 
 def _wrapped(item: Item, code: str) -> Item:
@@ -102,8 +56,8 @@ def with_notice(builder: Builder, item: Item, is_suspect: Callable[[Any], bool],
 
 
 def _without_zone(value: Any, skipped: Skipped) -> Any:
-    if type(value) is str and _WITHOUT_ZONE.fullmatch(value):
-        skipped.doubts[_ZONE] = _ZONE
+    if type(value) is str and _LOCAL_TIME.fullmatch(value):
+        skipped.doubts[_UNKNOWN_ZONE] = _UNKNOWN_ZONE
     return value
 
 
@@ -112,13 +66,12 @@ def _is_utc(zone: Any) -> bool:
 
 
 def at_zone(builder: Builder, zone: Item, time: Item) -> list[Item]:
-    """Return the arguments of AT TIME ZONE, with a check for times that PostgreSQL would read as local."""
-    if zone.known is None or not builder.constants.derive(_is_utc, zone.known).value:
-        if time.type.origin is Origin.LOCAL:
-            note(builder, _ZONE.message, _ZONE.hint or "")
-        elif Type.TEXT in time.types and not time.is_constant:
-            return [zone, _wrapped(time, f"{builder.bind(_without_zone)}({time.code}, skipped)")]
-    return [zone, time]
+    """Return the arguments of AT TIME ZONE, with a check for stored strings that don't say which zone they are in."""
+    if time.is_constant or Type.TEXT not in time.types or not builder.checks_mistakes:
+        return [zone, time]
+    if zone.known is not None and builder.constants.derive(_is_utc, zone.known).value:
+        return [zone, time]
+    return [zone, _wrapped(time, f"{builder.bind(_without_zone)}({time.code}, skipped)")]
 
 
 def _beside_blank(value: Any) -> Any:
@@ -135,21 +88,6 @@ def stored(builder: Builder, item: Item) -> Item:
     """Return a new value, with a check for arrays if its default is ``'{}'``."""
     is_blank = item.type.origin is Origin.BLANK
     return _wrapped(item, f"{builder.bind(_beside_blank)}({item.code})") if is_blank else item
-
-
-def as_text(builder: Builder, operands: Sequence[Item]) -> None:
-    """Add a notice if one of the operands that become texts is a date."""
-    if any(item.type.origin is Origin.DATE for item in operands):
-        hint = "for the date alone, use to_char(…, 'YYYY-MM-DD')"
-        note(builder, "a date is treated as a timestamp at midnight, so as a string it ends with T00:00:00Z", hint)
-
-
-def subscript(builder: Builder, array: Item, position: Item) -> None:
-    """Add a notice if PostgreSQL would count this position from 1."""
-    is_counted = position.kind is int and position.value > 0 if position.is_constant else Type.INTEGER in position.types
-    if array.type.is_sql_array and is_counted:
-        hint = "use [0] for the first item; to_jsonb(…) -> 1 returns the second item in both KVQL and PostgreSQL"
-        note(builder, "subscripts count from 0, so [1] is the second item", hint)
 
 
 # ── slips ─────────────────────────────────────────────────────────────────────────────────────────────────────────

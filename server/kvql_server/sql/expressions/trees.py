@@ -43,6 +43,8 @@ FIELDS: Final = frozenset({pb.OP_FIELD, pb.OP_EACH_FIELD})
 CASTS: Final = frozenset({pb.OP_CAST, pb.OP_TRY_CAST})
 NAMED: Final = FIELDS | CASTS | {pb.OP_COLUMN, pb.OP_CALL, pb.OP_FOR, pb.OP_ITEM}
 NO_OPERANDS: Final = STARS | QUERIES | {pb.OP_CONSTANT, pb.OP_COLUMN}
+AS_KEY: Final = "as_key"
+"""The name of the call that ``planning.key_operands`` puts around a value that is compared with a key."""
 _COLUMN: Final = pb.Step(op=pb.OP_COLUMN, arity=1)
 
 
@@ -74,6 +76,8 @@ class Slot:
     """Whether the values are positions in an array, counted from 1."""
     expression: Node | None = None
     """The expression that computes the values, unless it contains a subquery."""
+    is_from_documents: bool = False
+    """Whether the values are computed from documents, files or reports rather than from declared columns alone."""
 
     @property
     def code(self) -> str:
@@ -186,6 +190,11 @@ class Node:
         """The meaning of a resolved name, if it is the value of a pair or one of its fields in every row."""
         one = self.reference
         return one.found if one is not None and one.found.column == "value" and not one.found.clock else None
+
+    @property
+    def written(self) -> Node:
+        """The operand of ``AS_KEY``, or any other node itself."""
+        return self.children[0] if self.name == AS_KEY and self.value is not None else self
 
     @property
     def results(self) -> list[int]:
@@ -383,6 +392,20 @@ def rebuilt(root: Node, enters: Callable[[Node], object], change: Callable[[Node
 def terms_of(node: N, op: int = pb.OP_AND) -> list[N]:
     """Return the parts of a condition that are joined by ``op``."""
     return [one for one in walk([node], lambda one: one.op == op) if one.op != op]
+
+
+def reads_documents(root: Node) -> bool:
+    """Return whether an expression reads anything but declared columns and constants."""
+    for node in walk([root], bool):
+        reference = node.reference
+        if reference is None or reference.found.clock:
+            continue
+        if reference.columns is None:
+            if reference.slot.is_from_documents or reference.found.path:
+                return True
+        elif reference.found.declared is None:
+            return True
+    return any(node.op == pb.OP_FIELD for node in walk([root], bool))
 
 
 def without_casts(node: Node, *, with_sizes: bool = False) -> Node:

@@ -29,7 +29,7 @@ def translate(builder: Builder, cast: Node, operands: list[Item]) -> Item:
     """Return the code of TRY_CAST. ``cast`` is the same node as a plain cast."""
     written, *sizes = operands
     conversion = _conversion(builder, cast, written, sizes)
-    is_postgres = builder.rules.dialect.resolves_overloads
+    is_postgres = builder.rules.for_operands((operands[0].type,)).dialect.resolves_overloads
     target = target_of(cast.name, tuple([size.value for size in sizes]), is_postgres=is_postgres)
     if target.stored is Type.DECIMAL:
         types.of(target).cast(0)  # an invalid precision is an error in the statement, not in a value

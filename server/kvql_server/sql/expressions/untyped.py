@@ -12,12 +12,10 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.comparands import path_to
-from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.library import operators
 from kvql_server.sql.expressions.library.operand_coercion import NUMBERS
 from kvql_server.sql.expressions.library.operand_types import OperandType
-from kvql_server.sql.expressions.library.surprises import BOTH, Comparison, kinds_in
-from kvql_server.sql.expressions.library.type_mismatch_detection import Twins
+from kvql_server.sql.expressions.library.surprises import Comparison
 from kvql_server.sql.expressions.trees import SUBQUERY, Node
 
 if TYPE_CHECKING:
@@ -31,8 +29,6 @@ class ComparedField(NamedTuple):
     path: tuple[str | int, ...]
     code: str
     """The code that reads the field, which shows the source that it belongs to."""
-    constants: Known[Twins] | None
-    """None if the field is compared with another column."""
 
 
 class Name:
@@ -107,7 +103,7 @@ def may_mix(types: Sequence[OperandType]) -> bool:
     return len(relevant) > 1 and any(Type.TEXT in stored and stored & NUMBERS for stored in relevant)
 
 
-def comparison(builder: Builder, operands: Sequence[Item], constants: Known[Twins] | None = None) -> Comparison | None:
+def comparison(builder: Builder, operands: Sequence[Item]) -> Comparison | None:
     """Return the check for operands that are tested for equality, or None if they don't need one."""
     if not (builder.checks_mistakes and may_mix([item.type for item in operands])):
         return None
@@ -115,7 +111,7 @@ def comparison(builder: Builder, operands: Sequence[Item], constants: Known[Twin
     for item in [item for item in operands if not item.is_constant]:
         if path := path_to(item):
             is_whole_value = item.column == "value"
-            builder.compared_fields.append(ComparedField(check, () if is_whole_value else path, item.code, constants))
+            builder.compared_fields.append(ComparedField(check, () if is_whole_value else path, item.code))
     return check
 
 
@@ -126,46 +122,21 @@ def _comparison_of(operands: Sequence[Item]) -> Comparison:
 
 def ordering(builder: Builder, function: str, operands: Sequence[Item], *, is_condition: bool) -> str:
     """Return the name of a function in ``library.operators``, such as ``less``, or that of a version with a check."""
-    # A constant with a cast says which type is meant.
-    checked = [item for item in operands if item.is_given or not item.is_constant or item.type.declared is None]
-    is_constant = all(item.is_constant for item in operands)
-    if is_constant or not (builder.checks_mistakes and may_mix([item.type for item in checked])):
+    columns = [item for item in operands if not item.is_constant]
+    if len(columns) < 2 or not (builder.checks_mistakes and may_mix([item.type for item in operands])):
         return function
     return builder.bind(_comparison_of(operands).ordering(getattr(operators, function), is_condition=is_condition))
 
 
 def first_mismatch(builder: Builder) -> Comparison | None:
     """Return the first comparison whose result would change if numeric strings were converted."""
-    found = [one for one in builder.skipped.types if isinstance(one, Comparison) and not _expects_both(builder, one)]
+    found = [one for one in builder.skipped.types if isinstance(one, Comparison)]
     return min(found, key=attrgetter("key"), default=None)
-
-
-def _expects_both(builder: Builder, check: Comparison) -> bool:
-    """Return whether a statement compares a field with both forms of its constants, as in ``n = 7 OR n = '7'``."""
-    fields = [one for one in builder.compared_fields if one.constants is not None]
-    codes = {one.code for one in fields if one.comparison == check}
-    constants = [
-        value for one in fields if one.code in codes and one.constants for value in one.constants.peek().constants
-    ]
-    return kinds_in(constants) == BOTH and not Twins(*constants).kinds()
 
 
 def text_of(item: Item) -> str:
     """Print an operand for a hint, in a form that can take a cast."""
     return _name(item).text({})
-
-
-def beside_folded(builder: Builder, subject: Item, others: Sequence[Item]) -> str:
-    """Return a template as ``doubts.equality`` does, for computed numbers such as ``? + 1``."""
-    # A constant with a cast says which type is meant.
-    numbers = [item for item in others if item.kind in operators.NUMBERS]
-    folded = [item for item in numbers if not item.is_given and item.type.declared is None]
-    if subject.is_constant or not folded or not may_mix([subject.type, *[item.type for item in folded]]):
-        return "{0}"
-    constants = builder.constants.derive(Twins, *[item.known for item in folded if item.known is not None])
-    if (check := comparison(builder, [subject, *folded], constants)) is None:
-        return "{0}"
-    return f"{builder.variable(constants)}.check_kind({{0}}, {{1}}, {builder.bind(check)}, skipped)"
 
 
 def checked_equality(builder: Builder, check: Comparison, code: str, variables: Sequence[str]) -> str:

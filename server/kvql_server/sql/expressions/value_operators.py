@@ -13,7 +13,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
-from kvql_server.sql.expressions import branches, comparands, conditions, fields, result_types, traps, untyped
+from kvql_server.sql.expressions import branches, comparands, conditions, fields, result_types, untyped
 from kvql_server.sql.expressions.code_fragments import (
     AS_WRITTEN,
     HAS_ELSE,
@@ -31,6 +31,7 @@ from kvql_server.sql.expressions.library import arrays, casts, operators
 from kvql_server.sql.expressions.library.json_concatenation_guard import extend, glue
 from kvql_server.sql.expressions.library.operand_coercion import NUMBERS, time_in
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, MEMBER_TYPE, VALUE_TYPE, Origin, exactly
+from kvql_server.sql.expressions.library.spelt_values import spelt_number
 from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.scope import type_of_field
 
@@ -110,7 +111,6 @@ def _converted_operands(builder: Builder, function: str, operands: list[Item]) -
     if function == "concat":
         a, b = _listed(builder, a, b), _listed(builder, b, a)
         a, b = comparands.quoted(builder, a, b), comparands.quoted(builder, b, a)
-        traps.as_text(builder, operands)
     elif function in ("add", "subtract", "modulo") and any(item.types and item.types <= NUMBERS for item in operands):
         a, b = comparands.as_days(builder, a), comparands.as_days(builder, b)
     elif function == "divide" and Origin.FRACTIONAL in (a.type.origin, b.type.origin):
@@ -184,8 +184,6 @@ def cast(builder: Builder, name: str, operands: list[Item]) -> Item:
         return operand
     if target in NUMBERS:
         operand = comparands.as_days(builder, operand)
-    elif target is Type.TEXT:
-        traps.as_text(builder, [operand])
     result = result_types.of_cast(operand.type, sql)
     if operand.known is None:
         return Item(f"{builder.bind(convert)}({operand.code})", operand.depth + 1, result)
@@ -205,7 +203,7 @@ def declared(builder: Builder, item: Item, field: Field) -> Item:
         return _of_any_type(builder, item, field)
     if own.is_json:
         read = builder.bind(record_of(named(field.type), builder.rules).from_item)
-        if builder.rules.dialect.has_json_scalars:
+        if builder.rules.keeps_json_null(own):
             return replace(item, code=f"{read}({item.code})", raw="", type=MEMBER_TYPE.with_sql(own.declared))
         raw = f"{read}({item.raw or item.code})"
         return replace(item, code=f"present({raw})", raw=raw, type=own)
@@ -224,7 +222,7 @@ def _of_any_type(builder: Builder, item: Item, field: Field) -> Item:
     """Read a member that may have an earlier type of its column. If it cannot be cast, it stays as it is, or is NULL
     where each column has one type."""
     cast = casts.caster(field.type, ())
-    is_strict = builder.rules.dialect.unifies_columns
+    is_strict = builder.rules.dialect.types_documents
 
     def convert(value: Any) -> Any:
         try:
@@ -269,7 +267,8 @@ def _is_equal(builder: Builder, subject: Item, other: Item) -> str:
     """Return the Python code that compares the operand of CASE, which is in the variable ``v``, with that of a WHEN."""
     a, b = comparands.meet(builder, (subject, other))
     comparands.mismatch(builder, a, [b])
-    return conditions.equality(builder, "equal", (a, b), "v" if a.code == subject.code else "") + " is True"
+    first = "v" if a.code == subject.code else f"{builder.bind(spelt_number)}(v)" if a.unconverted else ""
+    return conditions.equality(builder, "equal", (a, b), first) + " is True"
 
 
 # ── JSON ──────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -290,7 +289,6 @@ def _subscript(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     base, position = operands
     if step.flags & OR_FIELD:
         return array_or_item(builder, base, position)
-    traps.subscript(builder, base, position)
     return replace(index(builder, base, position), type=result_types.of_subscript(base.type))
 
 

@@ -25,7 +25,7 @@ from kvql_server.sql.expressions.code_fragments import (
     malformed,
 )
 from kvql_server.sql.expressions.library import casts, json_scalars
-from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of, rules_of_view
+from kvql_server.sql.expressions.library.environment import CURRENT, Rules, rules_of, rules_of_view
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 def bordered(expression: pb.Expression, rules: Rules) -> pb.Expression:
     """Return an expression that is computed under ``rules``, which are a result of ``rules_of_view``."""
-    flags = {OWN: BY_KVQL, Rules(FROZEN): BY_FROZEN, Rules(POSTGRES): BY_POSTGRES}.get(rules, BY_SESSION)
+    flags = {CURRENT: BY_KVQL, Rules(FROZEN): BY_FROZEN, Rules(POSTGRES): BY_POSTGRES}.get(rules, BY_SESSION)
     return encoding.applied(pb.OP_CALL, [expression], "coalesce", flags)
 
 
@@ -64,8 +64,7 @@ def result(builder: Builder, border: pb.Step, operands: list[Item]) -> Item:
     normal = casts.normal_when_read(item.type.declared, builder.rules)
     if normal is not None and casts.is_read_raw(item.type.declared, inner):
         code = f"{builder.bind(normal)}({code})"
-    has_null = item.type.is_json and inner.dialect.has_json_scalars
-    if has_null and not builder.rules.dialect.has_json_scalars:
+    if inner.keeps_json_null(item.type) and not builder.rules.keeps_json_null(item.type):
         code = f"{builder.bind(json_scalars.without_null)}({code})"
     builder.needs_rows = True
     return Item(code, item.depth + 1, item.type)

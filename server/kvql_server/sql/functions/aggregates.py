@@ -170,8 +170,8 @@ define_aggregate(
     [Signature([VALUE], _extreme)],
     _help(
         "min(x)",
-        "Returns the smallest value. Outside the PostgreSQL port, values of different types are compared as in "
-        "`ORDER BY`.",
+        "Returns the smallest value. Values of different types are compared as in `ORDER BY`, but numbers and "
+        "numeric strings [need a cast](queries.md#untyped-fields).",
         ["min(value)"],
     ),
     accumulator=accumulators.Extreme,
@@ -183,8 +183,8 @@ define_aggregate(
     [Signature([VALUE], _extreme)],
     _help(
         "max(x)",
-        "Returns the largest value. Outside the PostgreSQL port, values of different types are compared as in "
-        "`ORDER BY`.",
+        "Returns the largest value. Values of different types are compared as in `ORDER BY`, but numbers and "
+        "numeric strings [need a cast](queries.md#untyped-fields).",
         ["max(value)", "max(value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=accumulators.Extreme,

@@ -420,17 +420,13 @@ def concat(*values: Any) -> str:
     return joined([value for value in values if value is not None])
 
 
-def _with_texts(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
-    traps.as_text(builder, operands)
-    return calls.plain(builder, function, operands)
-
-
 def _of_texts(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     """Write each value as its type does. A separator or a template is cast to a text instead."""
     start = 0 if name == "concat" else 1
     items = [*operands[:start], *[padded(builder, shown(builder, item)) for item in operands[start:]]]
     if name != "format" or items[0].types != {Type.TEXT}:
         return plain(items)
+    items[0] = _checked_template(builder, items)
     return conversions.computed_with_null(builder, _format_with_quoting, conversions.TEXT, *items)
 
 
@@ -442,7 +438,6 @@ define(
     "concat",
     [Signature([or_null(VALUE)], Type.TEXT, concat, repeats=True)],
     _help("concat(x, …)", "Joins all the arguments into one string, ignoring NULLs.", ["concat('user:', 7, NULL)"]),
-    translate=_with_texts,
     postgres=_of_texts,
 )
 
@@ -459,7 +454,6 @@ define(
         "Joins the arguments with the separator between them, skipping any x that is NULL.",
         ["concat_ws(', ', 'Ulm', NULL, 89073)"],
     ),
-    translate=_with_texts,
     growth=len,
     postgres=_of_texts,
 )
@@ -628,11 +622,14 @@ def _has_only_braces(template: Any) -> bool:
     return isinstance(template, str) and "{" in template and "%" not in template
 
 
-def _translate_format(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+def _checked_template(builder: Builder, operands: list[Item]) -> Item:
     template, *values = operands
-    if values and template.is_constant:
-        template = traps.with_notice(builder, template, _has_only_braces, _BRACES)
-    return _with_texts(builder, function, [template, *values])
+    is_checked = values and template.is_constant
+    return traps.with_notice(builder, template, _has_only_braces, _BRACES) if is_checked else template
+
+
+def _translate_format(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    return calls.plain(builder, function, [_checked_template(builder, operands), *operands[1:]])
 
 
 define(
@@ -642,7 +639,7 @@ define(
         "format(template, x, …)",
         "Inserts the arguments into a template. `%s` inserts a plain string, `%I` an SQL identifier, and `%L` a "
         "quoted literal. `%2$s` inserts the second x. `%5s` pads to five characters on the left, and `%-5s` pads "
-        "on the right. `%%` is a percent sign. `%I` quotes keywords such as `order` only on the PostgreSQL port.",
+        "on the right. `%%` is a percent sign.",
         ["format('%s has %s orders', 'Ann', 3)"],
     ),
     translate=_translate_format,

@@ -149,9 +149,8 @@ define(
     [Signature([TEXT, TIME], _in_other_zone, at_zone), Signature([INTERVAL, TIME], _in_other_zone, at_offset)],
     _help(
         "timezone(zone, time)",
-        "Converts a time to local time in `zone`, like `time AT TIME ZONE zone`. The result is still printed with"
-        " a `Z`, which you can ignore. `zone` is a name, or a duration such as `2h`. On the PostgreSQL port, a "
-        "`timestamp` without time zone is instead interpreted as local time in `zone`.",
+        "The same as `time AT TIME ZONE zone`. Converts a `timestamptz` to local time in `zone`, and interprets a "
+        "`timestamp` without time zone as local time in `zone`. `zone` is a name, or a duration such as `2h`.",
         ["TIMESTAMP '2026-01-02T03:04:05Z' AT TIME ZONE 'Asia/Tokyo'"],
     ),
     kernel="TIMEZONE",

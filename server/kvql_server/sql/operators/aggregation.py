@@ -26,6 +26,7 @@ from kvql_server.sql.operators.sources import Given
 from kvql_server.sql.scans.sorted_rows import in_order
 
 if TYPE_CHECKING:
+    from kvql_server.sql.operators.mixed_values import MixedValues
     from kvql_server.sql.operators.spools import Spool
 
 _GROUP_BYTES: Final = 300
@@ -146,6 +147,8 @@ class Aggregate(Operator):
         self.size = (outer.size if outer else 1) if is_whole else max(1, self.size / 10)
         self.summed: Sequence[str] = ()
         """If the engine sums up pairs: for each call the field that it adds, or "" for ``count(*)``."""
+        self.checks: list[MixedValues] = []
+        """The arguments of ``min`` and ``max`` that may mix numbers with numeric strings."""
         self._summaries: list[Summary] = []
         self._has_long_values = False
         """Whether the fixed estimates are too low for the values that the aggregates keep."""
@@ -169,15 +172,22 @@ class Aggregate(Operator):
         self.memory.spills = not self.summed and (not self.is_whole or any(map(_only_counts_different, self.calls)))
         try:
             with suppress(Overflow):
-                async for batch in self._in_memory(self.inputs[0].batches()):
+                async for batch in self._in_memory(self._checked(self.inputs[0].batches())):
                     self.memory.spills = False
                     yield batch
                 self.memory.free()
                 return
-            async for batch in self._spilled(self.again(self.inputs[0], skipped)):
+            async for batch in self._spilled(self._checked(self.again(self.inputs[0], skipped))):
                 yield batch
         except Error as e:
             raise await first_error(self, self.calls, e) from None
+
+    def _checked(self, stream: Batches) -> Batches:
+        if not self.checks:
+            return stream
+        from kvql_server.sql.operators.mixed_values import checked
+
+        return checked(stream, self.checks, self.context)
 
     async def _in_memory(self, stream: Batches) -> Batches:
         is_columnar, stream = await peeked(stream)

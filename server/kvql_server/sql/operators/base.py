@@ -15,18 +15,19 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias
 
 from kvql import errors
 from kvql.language.dialects import Dialect
-from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.context import Call
 from kvql_server.request.memory import Memory, Overflow
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions import text as sql
+from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.comparands import name_of
 from kvql_server.sql.expressions.fields import wild_depths
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType, united
-from kvql_server.sql.expressions.trees import Node, Nodes, Slot
+from kvql_server.sql.expressions.trees import Node, Nodes, Slot, reads_documents
+from kvql_server.sql.expressions.untyped import text_of
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.scans.explain import Stage
 from kvql_server.transaction import Transaction
@@ -116,8 +117,8 @@ class Context:
         """Whether an operator reads its input again to find the first row that fails."""
         self.spent: Any = None
         """Counts the memory of results in vectors, as soon as there are any."""
-        self.if_field: dict[tuple[str, str], Notice] = {}
-        """Notices that apply only if a namespace has a field, by the names of both."""
+        self.if_field: dict[tuple[str, str], errors.Error] = {}
+        """Errors that apply only if a namespace has a field, by the names of both."""
         self.call = call
         self.results: dict[int, Slot] = {}
         """The slots of aggregates, window functions and functions that return rows, by the identities of the calls."""
@@ -182,6 +183,7 @@ class Context:
     def like(self, *slots: Slot) -> Slot:
         """Return a new slot that can hold the values of all these."""
         made = self.slot(united([slot.type for slot in slots]), slots[0].name)
+        made.is_from_documents = any(slot.is_from_documents for slot in slots)
         if self.describes:
             self.made_of[made] = [*dict.fromkeys([node for slot in slots for node in self.made_of.get(slot, ())])]
         return made
@@ -189,7 +191,17 @@ class Context:
     def slot_for(self, node: Node) -> Slot:
         """Return a new slot for the values of a column."""
         item = self.builder.translate(node)
-        return self.slot(item.type, name_of(item))
+        made = self.slot(item.type, name_of(item))
+        made.is_from_documents = reads_documents(node)
+        return made
+
+    def name_in_hint(self, node: Node) -> str:
+        """Print an expression in a form that can take a cast."""
+        return text_of(Item("", node=node))
+
+    def rules_for(self, slots: Iterable[Slot]) -> Rules:
+        """Return the rules for an operation on the values of these slots."""
+        return self.builder.rules.for_operands([slot.type for slot in slots])
 
     def fields_of(self, slot: Slot, head: str, *, with_late: bool = True) -> list[tuple[Any, ...]]:
         """Return the paths to the fields that the statement reads in a slot, each after ``head``."""

@@ -59,6 +59,8 @@ class InputRows(_Reader):
         self._lent = lent
         types = column_types(given)
         self.added = [context.slot(types.get(at, FIELD_TYPE), name=name) for at, name in enumerate(given.columns)]
+        for slot in self.added:
+            slot.is_from_documents = True
 
     def run(self) -> Batches:
         names = {slot: name for slot, name in zip(self.added, self.given.columns, strict=True) if slot in self.wanted}

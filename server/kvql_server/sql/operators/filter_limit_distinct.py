@@ -15,7 +15,7 @@ from kvql_server.request.memory import Memory, Overflow
 from kvql_server.sql.expressions.comparands import name_of
 from kvql_server.sql.expressions.library.operand_coercion import NUMBERS
 from kvql_server.sql.expressions.library.surprises import Comparison
-from kvql_server.sql.expressions.trees import Node, Slot
+from kvql_server.sql.expressions.trees import Node, Slot, reads_documents
 from kvql_server.sql.expressions.untyped import Name
 from kvql_server.sql.operators.base import Batches, Context, Operator, chained, columnar, peeked
 from kvql_server.sql.operators.batches import Batch, with_nulls
@@ -59,6 +59,8 @@ class Compute(Operator):
         super().__init__(source.context, [source])
         self.nodes, self.evaluator = nodes, Evaluator(self.context, nodes)
         self.added = [self.context.slot(item.type, name_of(item)) for item in self.evaluator.items]
+        for slot, node in zip(self.added, nodes, strict=True):
+            slot.is_from_documents = reads_documents(node)
         self.computed: list[Slot] = []
         self.slow = self.evaluator.slow
         if self.evaluator.has_effects:

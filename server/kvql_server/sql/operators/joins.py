@@ -29,7 +29,6 @@ from kvql_server.sql.expressions.library.operand_coercion import time_in
 from kvql_server.sql.expressions.library.operators import NUMBERS
 from kvql_server.sql.expressions.library.refusals import Refusal
 from kvql_server.sql.expressions.runtime import length_of
-from kvql_server.sql.expressions.traps import searched
 from kvql_server.sql.expressions.trees import Node, Slot, blamed
 from kvql_server.sql.expressions.untyped import ComparedField
 from kvql_server.sql.operators.base import Batches, Operator, chained, columnar, is_of_rows, peeked
@@ -264,7 +263,7 @@ class HashJoin(Join):
             one.lookup = index_choice.for_values(probe.declared, ())
             # The condition may name a view's column, which doesn't show the indexed field.
             self.context.builder.compared_fields += [
-                ComparedField(check.comparison, probe.declared.paths[0], scan.entries.code, None)
+                ComparedField(check.comparison, probe.declared.paths[0], scan.entries.code)
                 for check in self.mixed
                 if check.slots[0] is probe.values
             ]
@@ -698,8 +697,6 @@ class Expand(Join):
 
     def _rows(self, function: Producer, arguments: tuple[Any, ...]) -> Iterable[Any]:
         rows = function.call(*arguments)
-        if function.node.name.startswith("regexp_") and len(arguments) > 1:
-            searched(arguments[0], arguments[1], self.context.builder.skipped)
         if rows is None:
             builder = self.context.builder
             builder.compared.add(sql.text(function.node.children[0]))
@@ -736,7 +733,7 @@ class Expand(Join):
         [function], joining, work = self.functions, columnar().joining, self.work
         columns, item = [batch[slot] for slot in function.arguments], function.added[0]
         is_converted = Type.JSON not in item.type.stored  # the items of an array of SQL get its type
-        keeps_null = item.type.is_json and self.context.dialect.has_json_scalars
+        keeps_null = self.context.builder.rules.keeps_json_null(item.type)
         is_converted |= keeps_null and function.node.name == "unnest"
         record = functions.find(function.node.name)
         if record is not None and record.kernel == "items_of" and not is_converted:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
@@ -16,6 +16,9 @@ from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.scans.indexed import Rows, TooFar
 from kvql_server.sql.scans.sorted_rows import ordered
 
+if TYPE_CHECKING:
+    from kvql_server.sql.operators.mixed_values import MixedValues
+
 
 class SortKey(NamedTuple):
     slot: Slot
@@ -24,9 +27,9 @@ class SortKey(NamedTuple):
     """None if NULL is smaller than all other values."""
 
     @property
-    def moves_nulls_back(self) -> bool:
-        """Whether the key is ascending with NULL last. An index has NULL first."""
-        return not self.descending and self.nulls_first is False
+    def has_largest_null(self) -> bool:
+        """Whether NULL is sorted as the largest value. An index has it as the smallest."""
+        return self.nulls_first is self.descending
 
 
 def sort_keys(batch: Batch, keys: Sequence[SortKey], reverse: bool, *last: Iterable[Any]) -> list[tuple[Any, ...]]:
@@ -62,6 +65,8 @@ class Sort(Operator):
         self.unsettled: Sequence[Slot] = ()
         """The later keys that have NULL last. The index delivers a row with NULL in one of them too early, so that row
         doesn't count as received."""
+        self.checks: Sequence[MixedValues] = ()
+        """The keys whose order may be wrong because of the way in which their values are spelt."""
         self.leave_index: Callable[[], None] = lambda: None
         """Lets this scan read the pairs as it would without ORDER BY."""
 
@@ -96,6 +101,10 @@ class Sort(Operator):
         self.memory.free()
 
     async def _counted(self, source: Batches) -> Batches:
+        if self.checks:
+            from kvql_server.sql.operators.mixed_values import checked
+
+            source = checked(source, self.checks, self.context)
         async for batch in source:
             if self.unsettled:
                 self.received.count += sum([None not in row for row in batch.rows(self.unsettled)])

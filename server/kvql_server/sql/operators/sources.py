@@ -187,6 +187,10 @@ class Scan(Operator):
             where = f"of namespace {table.shown}" if self.is_whole and self.order == "key" else f"in {self.detail}"
             self.detail = " ".join(filter(None, ["columns", names, where]))
         self.detail += self.advice
+        if self.is_whole and self.context.dialect.reads_spelt_values and table.record.indexes:
+            from kvql_server.sql.scans.outdated_indexes import rebuild_advice
+
+            self.detail += rebuild_advice(table.record, self.context.builder.field_names)
 
     def batches(self) -> Batches:
         return self._counted(super().batches()) if self.table.size > _EARLY_PAIRS else super().batches()
@@ -208,7 +212,7 @@ class Scan(Operator):
             one for one in self.context.builder.compared_fields if one.path in paths and self.entries.code in one.code
         ]
         # The planner translates some conditions several times.
-        distinct = {(one.comparison.key, one.path, one.constants): one for one in own}
+        distinct = {(one.comparison.key, one.path): one for one in own}
         return [(paths.index(one.path), one) for one in distinct.values()]
 
     async def check_kinds(self, lookup: Lookup, sought: Sequence[Any]) -> None:
@@ -232,12 +236,7 @@ class Scan(Operator):
         missed = []
         transaction = self.context.transaction
         for position, field in self.compared_fields(lookup.declared, lookup.equal):
-            if field.constants is None:
-                values = sought
-                kinds = 0 if position else kinds_in(sought)
-            else:  # in a remote engine, another search would double the time of a simple query
-                values = field.constants.peek().constants
-                kinds = field.constants.peek().kinds() if transaction.abilities.is_near else 0
+            kinds = 0 if position else kinds_in(sought)
             if not kinds:
                 continue
             from kvql_server.sql.scans import index_type_mismatches
@@ -246,7 +245,7 @@ class Scan(Operator):
             prefix = index_type_mismatches.prefix_of(lookup, position)
             if not await index_type_mismatches.contains(find, lookup.declared, prefix, OPPOSITE[kinds]):
                 continue
-            if search := await index_type_mismatches.search_for_twins(find, lookup.declared, prefix, values):
+            if search := await index_type_mismatches.search_for_twins(find, lookup.declared, prefix, sought):
                 missed.append((field, search))
         return missed
 

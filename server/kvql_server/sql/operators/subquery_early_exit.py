@@ -83,7 +83,7 @@ class Part(NamedTuple):
     ends: Sequence[tuple[int, Slot]]
     descending: bool = False
     tied: int = 0
-    postpones_nulls: bool = False
+    moves_nulls: bool = False
 
 
 class _Cursor(NamedTuple):
@@ -163,8 +163,8 @@ class Seeker:
             search = Search(part.declared, (span,), 0, "last" if part.descending else "first")
             rounds = Rounds(search, part.tied, demand.wanted, partial(_least, demand, [numbers[at] for at in rows]))
             rounds.search = search._replace(limit=first)
-            if part.postpones_nulls:
-                rounds.postpone_nulls(width)
+            if part.moves_nulls:
+                rounds.move_nulls(width)
             cursors.append(_Cursor(rounds, rows))
         return cursors
 

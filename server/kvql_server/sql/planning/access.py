@@ -404,11 +404,13 @@ def is_stored_as_read(field: Found) -> bool:
 
 def index_for(scan: Scan, node: Node) -> Index | None:
     """Return an index that finds the pairs of a scan by their value of an expression, for a join."""
-    field = scan.field_of(node)
+    field = scan.field_of(node.written)
     if field is None or not scan.table.is_current or not is_stored_as_read(field):
         return None
     usable = [index for index in scan.table.record.indexes if index.paths[0] == field.path and not index.condition]
     usable = [index for index in usable if gin_index_keys.is_sorted(index, scan.table.record.fields)]
+    if node.written is not node:  # see ``index_choice.for_values``
+        usable = [index for index in usable if not index.constraint]
     return min(usable, key=lambda index: len(index.paths), default=None)
 
 

@@ -36,15 +36,26 @@ from kvql_server.sql.expressions.library.casts import normal_when_read
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.types import of as record_of
-from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, SUBQUERY, VOLATILE, WINDOW, Node, Slot, blamed, walk
+from kvql_server.sql.expressions.trees import (
+    AGGREGATE,
+    ROWS,
+    SUBQUERY,
+    VOLATILE,
+    WINDOW,
+    Node,
+    Slot,
+    blamed,
+    reads_documents,
+    walk,
+)
 from kvql_server.sql.operators import windows
 from kvql_server.sql.operators.aggregation import Aggregate, Call
-from kvql_server.sql.operators.base import Operator
+from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.filter_limit_distinct import Filter
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Count, Given, Once, Scan
 from kvql_server.sql.operators.windows import End, Frame, Window
-from kvql_server.sql.planning import functional_dependencies
+from kvql_server.sql.planning import functional_dependencies, spelling_checks
 from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.names import Names, Nest, Pairs
 from kvql_server.sql.planning.plan_builder import Flow
@@ -197,6 +208,8 @@ def _add_aggregate(flow: Flow, groups: _Groups, slots: Sequence[Slot], source: O
     aggregate = Aggregate(
         flow.last, [*groups.number, *slots], groups.calls, groups.carried, is_whole=is_whole, outer=groups.outer
     )
+    for call in [one for one in groups.calls if one.arguments]:
+        aggregate.checks += spelling_checks.of_extreme(flow.context, call, call.arguments[0], aggregate.keys)
     flow.last = aggregate
     if groups.outer is None:
         _push_down(source, groups.keys, aggregate)
@@ -349,7 +362,8 @@ def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]
         arguments = [nodes.cast_to(arguments[0], "text"), separator]
     if function.kind is Kind.WINDOW and len(arguments) == 3:
         arguments[0], arguments[2] = _of_one_type(flow, arguments[0], arguments[2])
-    if flow.context.dialect.resolves_overloads and isinstance(function, functions.Aggregate) and function.makes_json:
+    makes_json = isinstance(function, functions.Aggregate) and function.makes_json
+    if makes_json and _has_typed_arguments(flow, arguments):
         # this gives times their spelling in JSON
         *names, value = arguments
         arguments = [nodes.operator(pb.OP_CALL, [one], "to_jsonb", flags=AS_NAME) for one in names]
@@ -364,6 +378,11 @@ def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]
     return arguments, condition, order
 
 
+def _has_typed_arguments(flow: Flow, arguments: Sequence[Node]) -> bool:
+    dialect = flow.context.dialect
+    return dialect.resolves_overloads and not (dialect.for_documents and any(map(reads_documents, arguments)))
+
+
 def _of_one_type(flow: Flow, value: Node, default: Node) -> tuple[Node, Node]:
     """Return the value and the default of ``lag`` or ``lead``. As an alternative to the other, each gets its type."""
     context = flow.context
@@ -372,7 +391,7 @@ def _of_one_type(flow: Flow, value: Node, default: Node) -> tuple[Node, Node]:
         branch = [context.nodes.constant(not is_value), default, value]  # ELSE counts first for the type
         return context.nodes.operator(pb.OP_CASE, branch, flags=HAS_ELSE, arity=1)
 
-    if context.dialect.unifies_columns:
+    if _has_typed_arguments(flow, (value, default)):
         return either(is_value=True), either(is_value=False)
     if default.value_type is str:
         return value, either(is_value=False)
@@ -430,9 +449,9 @@ def _call(flow: Flow, node: Node) -> Call:
     if node.name == "string_agg" and not order and is_unordered:
         message = "string_agg requires ORDER BY here, because this store does not keep its keys in order"
         raise errors.error(errors.NOT_SUPPORTED, message, hint="use string_agg(… ORDER BY key)")
-    if context.dialect.resolves_overloads and any(slot in context.quoted for slot in slots):
+    if context.rules_for(slots).dialect.resolves_overloads and any(slot in context.quoted for slot in slots):
         slots = _with_literals_cast(flow, node, slots)
-    if context.dialect.resolves_overloads and _computes_in_double(node):
+    if context.dialect.rounds_reals and _computes_in_double(node):
         slots = flow.cast(
             slots, [SQL_TYPES["float8"] if slot.type.sql is SQL_TYPES["float4"] else None for slot in slots]
         )
@@ -442,6 +461,7 @@ def _call(flow: Flow, node: Node) -> Call:
         slots = [flow.as_text(slot) for slot in slots]
     result = _result(flow, node, slots)
     result.name, passes = "", None if condition is None else flow.slots([condition])[0]
+    result.is_from_documents = any(slot.is_from_documents for slot in slots)
     context.results[node.identity] = result
     result.expression = None if node.contains & SUBQUERY else node
     if node.name in ("array_agg", "list"):
@@ -535,7 +555,7 @@ def _finish(flow: Flow, calls: Sequence[Call]) -> None:
         ):
             check = sql_arrays.bound(sql_arrays.accumulated, sql, context.builder.rules)
             node = nodes.converted(call.result, check, "accumulated")
-        elif call.name == "sum" and context.dialect.resolves_overloads and _is_small(call.arguments[0]):
+        elif call.name == "sum" and context.dialect.resolves_overloads and _is_small(context, call.arguments[0]):
             node = nodes.cast_to(nodes.of_slot(call.result), "int8")
         else:
             continue
@@ -547,7 +567,9 @@ def _array_in(slot: Slot) -> SqlType | None:
     return sql if sql is not None and sql.element is not None and sql.name not in VECTORS else None
 
 
-def _is_small(slot: Slot) -> bool:
+def _is_small(context: Context, slot: Slot) -> bool:
+    if slot.is_from_documents and context.dialect.for_documents is not None:
+        return False  # such a sum stays a decimal, so that dividing it keeps the fraction
     return slot.type.declared is not None and slot.type.declared.name in ("int2", "int4")
 
 
@@ -634,7 +656,7 @@ def _offset(flow: Flow, end: Node, unit: int, sorted_by: SqlType | None) -> Any:
     value = item.value if item is not None else None
     rules = flow.context.builder.rules
     if unit != windows.RANGE:
-        value = casts.caster("int8")(value) if rules.dialect.casts_limits and type(value) is not bool else value
+        value = value if type(value) is bool else casts.caster("int8")(value)
     elif type(value) is str:
         is_number = rules.dialect.infers_literal_types and sorted_by is not None and sorted_by.category == "N"
         value = casts.caster(sorted_by.key if is_number and sorted_by else "interval", (), rules)(value)

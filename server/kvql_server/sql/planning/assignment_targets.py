@@ -86,9 +86,7 @@ class Target:
             message = ".* cannot be used to update all columns of a table"
             raise errors.error(errors.NOT_SUPPORTED, message, hint="begin the path with a JSON column")
         fixed: list[Any] = list(takewhile(lambda step: not isinstance(step, pb.Expression), inside))
-        self.from_one = (
-            dialect.assigns_items_from_one and found.declared is not None and found.declared.type.endswith("[]")
-        )
+        self.from_one = dialect.writes_as_postgres and found.declared is not None and found.declared.type.endswith("[]")
         """Whether the subscripts count from 1."""
         fixed = [] if self.from_one else fixed
         self.path: Path = (*found.path, *fixed)

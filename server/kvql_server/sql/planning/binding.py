@@ -44,6 +44,7 @@ from kvql_server.sql.planning.names import Names
 _MARKED_MAX: Final = 30
 """The number of items of IN that have a bit in the argument of its step."""
 _SIGNS: Final[dict[int, Any]] = {pb.OP_ADD: pb.OP_PLUS, pb.OP_SUBTRACT: pb.OP_NEGATE}
+_MAY_HAVE_KEY: Final = frozenset({pb.OP_EQ, pb.OP_NE, pb.OP_DISTINCT, pb.OP_ANY})
 _READ_NUMBERS: Final = ("currval", "lastval")
 _ALL: Final = Node(pb.Step())
 """Stands for the keyword in ``SELECT ALL - x``, which the parser has read as a field."""
@@ -91,6 +92,7 @@ class Binder:
         self._steps_left, self._builder = steps_max, context.builder
         self._takes_numbers = context.call.lane.numbers is not None
         self._steps_max = steps_max
+        self._context = context
         self.marks_negations = False
         """Whether negations matter although the builder translates no search of a write, as in ON CONFLICT."""
         self.is_negated = False
@@ -219,6 +221,14 @@ class Binder:
         if step.op in _SIGNS and children[0].step is _ALL.step:
             node.step, children = pb.Step(op=_SIGNS[step.op]), children[1:]
         node.children = [_not_all(child, names) for child in children]
+        if self._builder.rules.dialect.types_documents and self._rules_of(node).dialect.reads_spelt_values:
+            from kvql_server.sql.planning import document_operands
+
+            node = document_operands.with_json_meaning(self._nodes, node)
+        if step.op in _MAY_HAVE_KEY and _compares_stored(node) and self._rules_of(node).dialect.reads_spelt_values:
+            from kvql_server.sql.planning import key_operands
+
+            key_operands.convert_numbers(self._context, node)
         if step.op == pb.OP_CONSTANT:
             if self.parameter is not None and (parameter := self.parameter(node)) is not None:
                 if parameter.is_cast:
@@ -256,6 +266,11 @@ class Binder:
         if is_membership and rows.value.variants is not None and column.reference is not None and column.slots:
             rows.value.sought = column
             rows.identity = self._nodes.of_both(rows, column)
+
+
+def _compares_stored(node: Node) -> bool:
+    """Return whether no operand of a comparison is a constant."""
+    return all(one.slots or one.contains for one in node.children)
 
 
 def _source_of_star(node: Node, names: Names, *, is_counted: bool) -> str:

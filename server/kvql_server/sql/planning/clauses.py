@@ -13,7 +13,6 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.language.functions import Volatility
 from kvql.language.names import CLOCKS, exact, short, sql_path, sql_table
-from kvql.result import WarningNotice
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import INTEGER_MAX
@@ -22,7 +21,6 @@ from kvql_server.sql.costing import count_steps, expressions_of, starts, total_s
 from kvql_server.sql.expressions import encoding, whole_rows
 from kvql_server.sql.expressions.binder import preview
 from kvql_server.sql.expressions.code_fragments import AS_WRITTEN, PLACE, malformed
-from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.decoding import calls_without_window, lone, nodes_with
 from kvql_server.sql.expressions.library import functions
@@ -141,9 +139,10 @@ class ClauseBinder:
         """Expands the stars, unless all are plain."""
         self._known_fields = queries.fields
         self._is_summarized = index in queries.summarized
-        self._fields_first = (
-            queries.fields_first or not self._context.dialect.prefers_aliases or bool(command.grouping_sets)
-        )
+        dialect = self._context.dialect
+        has_documents = any(one.has_documents for one in self._names.members)
+        self._prefers_aliases = ((has_documents and dialect.for_documents) or dialect).prefers_aliases
+        self._fields_first = queries.fields_first or not self._prefers_aliases or bool(command.grouping_sets)
         self._unless_missing: list[Reference] = []
         """The fields in ORDER BY that have the name of a result column."""
         with self._types_if_needed(query):
@@ -371,8 +370,9 @@ class ClauseBinder:
         return self._binder.bind(expression, base, self._names, self._aliases, groups=groups)
 
     def _condition(self, expression: pb.Expression, base: int, clause: str, *, groups: bool = False) -> Node:
-        """Bind an expression in which PostgreSQL knows no aliases, and note those that may hide a field."""
-        if not self._context.dialect.prefers_aliases and not any(one.has_documents for one in self._names.members):
+        """Bind an expression in which PostgreSQL knows no aliases, and refuse those that hide a field."""
+        has_documents = any(one.has_documents for one in self._names.members)
+        if not (self._context.dialect.has_aliases_in_conditions or has_documents):
             return self._binder.bind(expression, base, self._names, groups=groups)
         node, context = self._bind(expression, base, groups=groups), self._context
         for parts, alias in self._aliases.used:
@@ -393,21 +393,26 @@ class ClauseBinder:
                 continue
             qualifier = "value" if found.path and len(self._names.members) == 1 else sql_table(owner.name)
             written = f"{qualifier}.{sql_path([name])}"
-            hint = f"to refer to the field, use {written}; to avoid this notice, choose a different alias"
-            notice = WarningNotice(
-                f"{name} in {clause} refers to the output column, not to the field with the same name", hint
+            if any(one.identity == field.identity for one in walk([alias], bool)):
+                continue  # as in ``lower(city) AS city … GROUP BY city``, which can only mean the alias
+            refusal = errors.error(
+                errors.AMBIGUOUS_COLUMN,
+                f"{name} in {clause} is ambiguous: it names both a field and an output column",
+                hint=f"for the field, use {written}; for the output column, give it a different alias",
             )
-            if not owner.has_documents or any(one.identity == field.identity for one in walk([alias], bool)):
-                note(context.builder, notice.message, hint)
-            elif isinstance(owner, Pairs):
-                context.if_field[owner.table.namespace, exact(parts[0])] = notice
+            if not context.builder.may_refuse:
+                continue
+            if not owner.has_documents:
+                raise refusal
+            if isinstance(owner, Pairs):
+                context.if_field[owner.table.namespace, exact(parts[0])] = refusal
         return node
 
     def _bind_items(self) -> Aliases:
         names = self._names
         members = [one for one in names.members if not (isinstance(one, Pairs) and one.has_documents)]
         declared = {name.lower() for member in members for name in member.columns}
-        hiding = declared if names.members and self._context.dialect.prefers_aliases else None
+        hiding = declared if names.members and self._prefers_aliases else None
         aliases = Aliases(self._binder, hiding, names.has if self._fields_first else None)
         for projection, base in zip(self._command.projections, self._bases.items, strict=True):
             expression = projection.expression

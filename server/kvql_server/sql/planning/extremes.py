@@ -17,7 +17,7 @@ from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.filter_limit_distinct import Append, Compute, Filter, Limit, Pass, Side
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Scan
-from kvql_server.sql.planning import access, predicate_pushdown
+from kvql_server.sql.planning import access, predicate_pushdown, spelling_checks
 from kvql_server.sql.scans.index_choice import Ordering
 from kvql_server.sql.scans.indexed import SPARE_MAX
 
@@ -95,6 +95,8 @@ def _end(whole: Scan, call: Call, calls: Sequence[Call]) -> Side:
         keys = [SortKey(slot, ordering.descending), *([] if ordering.takes_any else [SortKey(scan.keys)])]
         flow.last = sort = Sort(flow.last, keys, 1)
         sort.command, sort.received.spare = one_row, SPARE_MAX
+        sort.checks = spelling_checks.of_extreme(scan.context, call, slot)
+        sort.received.watches_mixture = bool(sort.checks)
         sort.name, sort.detail = "top", f"1 by {flow.context.text([node])}" + " DESC" * ordering.descending
         if (lookup := access.index_in_order(scan, ordering)) is not None:
             access.read_in_order(scan, ordering, lookup, sort)

@@ -90,7 +90,9 @@ def records(flow: Flow, call: Node, source: pb.Source) -> Producer:
             errors.error(errors.SYNTAX, f"{name} requires one argument and a column definition list", hint=hint), call
         )
     types = [named(one.type, one.type_arguments) for one in source.definitions]
-    casters = [_caster(one, context.builder.rules) for one in source.definitions]
+    arguments = flow.slots(call.children)
+    rules = context.rules_for(arguments)
+    casters = [_caster(one, rules) for one in source.definitions]
 
     def row(item: Any) -> Any:
         if type(item) is not Json or not is_object(item):
@@ -98,7 +100,7 @@ def records(flow: Flow, call: Node, source: pb.Source) -> Producer:
                 errors.INVALID,
                 f"argument of {name} must be {'an array of objects' if name.endswith('set') else 'an object'}",
             )
-        is_jsonb = name.startswith("jsonb") and context.dialect.has_json_scalars
+        is_jsonb = name.startswith("jsonb") and rules.dialect.has_json_scalars
         members, out = arrays.member_pieces(json_scalars.normal(item) if is_jsonb else item), []
         for column, sql, cast in zip(columns, types, casters, strict=True):
             value = arrays.value_of(members[column]) if column in members else None
@@ -106,17 +108,18 @@ def records(flow: Flow, call: Node, source: pb.Source) -> Producer:
         return tuple(out) if out[1:] else out[0]
 
     def rows(value: Any) -> Iterator[Any]:
-        if value is None and not name.endswith("set") and context.dialect.has_json_scalars:
+        if value is None and not name.endswith("set") and rules.dialect.has_json_scalars:
             return iter([row(Json("{}"))])  # a function that returns one row gives a row of NULLs
         if is_json and type(value) is str:
             value = Json(arrays.piece_of(value))  # a JSON string is never read as JSON
         items = () if value is None else arrays.items_of(value) if name.endswith("set") else [arrays.json_in(value)]
         return map(row, [None] if items is None else items)
 
-    arguments = flow.slots(call.children)
-    is_json = context.dialect.has_json_scalars and arguments[0].type.is_json
+    is_json = rules.dialect.has_json_scalars and arguments[0].type.is_json
     slots = [
         context.slot(of_type(sql) if cast else AS_JSON_TYPE.with_sql(sql))
         for sql, cast in zip(types, casters, strict=True)
     ]
+    for slot in slots:
+        slot.is_from_documents = arguments[0].is_from_documents
     return Producer(rows, arguments, slots, call)

@@ -22,6 +22,8 @@ def as_stored(flow: Flow, slot: Slot, node: Node, *, has_pairs: bool) -> Slot:
         [spelt] = flow.slots([nodes.converted(slot, _with_parts, "with_parts")])
         spelt.type = replace(slot.type, stored=slot.type.stored | {Type.TEXT})
         return spelt
+    if slot.type.only is Type.BYTES and flow.context.dialect.has_editions:
+        return slot
     column = node.reference
     if not (has_pairs and slot.type.is_json and column is not None and column.found.declared):
         return flow.as_item(slot)

@@ -51,7 +51,7 @@ def is_checked(call: Call) -> bool:
     if call.principal.writes_into:  # a materialized view is refreshed instead
         return False
     if statement.export:
-        return call.dialect.reports_slips and not statement.tell_expiry
+        return not statement.tell_expiry
     insert = statement.insert
     sets_expiry = insert.ttl_ms or any(name.lower() in _EXPIRY for name in insert.columns)
     return insert.HasField("select") and not sets_expiry

@@ -174,10 +174,10 @@ class Pairs(Member):
         self.scope.has_large_hashes = table.has_large_hashes
         context.builder.scope.sources += (name,)
         if table.record.keyed:
-            from kvql_server.request.key_rule import padded_column
+            from kvql_server.request.key_rule import padded, padded_column
 
-            if (column := padded_column(table.record)) is not None:
-                context.builder.padded_keys[self.keys.code] = column
+            if padded_column(table.record) is not None:
+                context.builder.padded_keys[self.keys.code] = partial(padded, table.record)
         context.builder.scope.has_collections |= table.record.has_collections and not table.of_members
         if table.of_members:
             self.columns = names.OF_MEMBERS

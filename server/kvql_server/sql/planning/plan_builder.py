@@ -15,7 +15,7 @@ from kvql.values.sql_types import SqlType, named
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.calls import for_request, in_order
 from kvql_server.sql.expressions.code_fragments import DISTINCT, FILTER
-from kvql_server.sql.expressions.library import casts, functions, implicit, json_scalars, types
+from kvql_server.sql.expressions.library import casts, functions, implicit, json_scalars, pattern_rules, types
 from kvql_server.sql.expressions.library.arrays import object_of, piece_of
 from kvql_server.sql.expressions.library.environment import OWN
 from kvql_server.sql.expressions.library.functions import RowFunction, Rows
@@ -158,15 +158,21 @@ class Flow:
                 self.last.size *= share(terms)
 
     def sort_key(self, slot: Slot, descending: bool = False, nulls_first: bool | None = None) -> SortKey:
-        """Return a key for sorting; this may add an operator. By default, the dialect decides where NULL goes."""
+        """Return a key for sorting; this may add an operator."""
         if nulls_first is None:
-            nulls_first = self.context.dialect.puts_nulls_first(descending=descending)
+            nulls_first = self._puts_nulls_first(slot, descending=descending)
         key = (
             self.slots([own_order.in_utc(self.context.nodes, slot)])[0]
             if slot.type.has_written_times
             else self.sortable(*self.hashable([slot]))
         )
         return SortKey(key, descending, nulls_first)
+
+    def _puts_nulls_first(self, slot: Slot, *, descending: bool) -> bool:
+        """Return the default place of NULL. A value that is missing from a document is last in both directions."""
+        if slot.is_from_documents and self.context.dialect.reads_spelt_values:
+            return False
+        return self.context.dialect.puts_nulls_first(descending=descending)
 
     def sort_keys(self, slot: Slot, descending: bool, nulls_first: bool | None) -> list[SortKey]:
         """Return keys with the order of ``sort_key``. For ``jsonb``, two keys are much faster than one."""
@@ -190,7 +196,7 @@ class Flow:
 
     def without_json_null(self, slot: Slot) -> Slot:
         """Return a slot that has NULL where this one has JSON's null."""
-        if not (slot.type.is_json and self.context.dialect.has_json_scalars):
+        if not self.context.builder.rules.keeps_json_null(slot.type):
             return slot
         return self.slots([self.context.nodes.converted(slot, json_scalars.without_null, "without_null")])[0]
 
@@ -205,7 +211,7 @@ class Flow:
         """Return a slot that has the values of this one as an array stores them."""
         if slot.type.only is Type.BYTES and self.context.dialect.has_exact_types:
             convert = _bytes_as_item
-        elif slot.type.is_json and self.context.dialect.has_json_scalars:
+        elif self.context.builder.rules.keeps_json_null(slot.type):
             convert = json_scalars.to_item
         else:
             return slot
@@ -226,7 +232,7 @@ class Flow:
             )
             raise blamed(errors.error(errors.UNKNOWN_FUNCTION, message), call)
         arguments = [self.as_text(slot) for slot in self.slots(self._in_order(call))]
-        is_typed = self.context.dialect.resolves_overloads
+        is_typed = self.context.rules_for(arguments).dialect.resolves_overloads
         if is_typed and any(slot in self.context.quoted for slot in arguments):
             from kvql_server.sql.expressions.postgres.calls import literal_types
 
@@ -240,6 +246,9 @@ class Flow:
         ):
             nodes = self.context.nodes
             arguments[:1] = self.slots([nodes.cast_to(nodes.of_slot(arguments[0]), "jsonb")])
+        if function.takes_pattern and self.context.dialect.has_editions and self.context.dialect.has_unicode_patterns:
+            pattern = self.context.nodes.converted(arguments[1], pattern_rules.with_word_boundaries, "pattern")
+            arguments[1:2] = self.slots([pattern])
         types = [slot.type for slot in arguments]
         if function.takes_call:
             function = for_request(self.context.builder, function)
@@ -249,6 +258,8 @@ class Flow:
         if is_typed and is_value and len(function.columns) > 1:
             rows = _of_records(rows, [*function.columns])
         added = [self.context.slot(one) for one in rows.types]
+        for slot in added:
+            slot.is_from_documents = any(one.is_from_documents for one in arguments)
         if not is_typed and call.name == "unnest":
             for slot, array, node in zip(added, types, call.children, strict=False):
                 slot.type = slot.type.as_item_of(array.element)

@@ -245,6 +245,8 @@ class Planner:
             if source.kind == pb.Source.QUERY:
                 if definition is not None and may_recur and len(stack) == 1 and at == len(sources) - 2:
                     slots = [self.context.slot(self._in_later_rounds(slot.type), slot.name) for slot in stack[0].slots]
+                    for slot in slots:
+                        slot.is_from_documents = self._reads_documents()
                     definition.last = Given(self.context, slots, "last round"), stack[0]
                 is_removed = any(one.kind == pb.Source.EXCEPT for one in sources[at + 1 : at + 2])
                 self.binder.is_negated ^= is_removed
@@ -263,7 +265,9 @@ class Planner:
 
     def _in_later_rounds(self, first: OperandType) -> OperandType:
         """Return the type of a recursive query's column that has this type in the first round."""
-        if not (self.context.dialect.unifies_columns or first.has_labels):
+        # With documents among the sources, a later round can bring a value of any type.
+        has_documents = self.context.dialect.for_documents is not None and self._reads_documents()
+        if not ((self.context.dialect.unifies_columns and not has_documents) or first.has_labels):
             # A column that starts as an integer, such as a counter, is not an untyped field.
             inferred = Type.INTEGER if first.only is Type.INTEGER else first.inferred
             return ANY_TYPE if inferred is None else replace(ANY_TYPE, inferred=inferred)
@@ -271,12 +275,20 @@ class Planner:
             return MEMBER_TYPE.with_sql(first.sql)
         return first if len(first.stored) == 1 else ANY_TYPE
 
+    def _reads_documents(self) -> bool:
+        tables = [table for query in self.queries.values() for table in query.tables.values()]
+        has_files = any(query.inputs or query.reports for query in self.queries.values())
+        return has_files or any(not isinstance(table, errors.Error) and not table.record.fields for table in tables)
+
     def _operation(self, source: pb.Source, first: Plan, second: Plan, last: Given | None) -> Plan:
         if len(first.slots) != len(second.slots):
             word = pb.Source.Kind.Name(source.kind)
             raise errors.error(errors.SYNTAX, f"each {word} query must have the same number of columns")
         sides: list[Side] = [(first.last, first.slots), (second.last, second.slots)]
-        if self.context.dialect.unifies_columns or any(slot.type.has_labels for slot in (*first.slots, *second.slots)):
+        slots = [*first.slots, *second.slots]
+        is_untyped_recursion = last is not None and not self.context.rules_for(last.added).dialect.unifies_columns
+        is_unified = self.context.dialect.unifies_columns and not is_untyped_recursion
+        if is_unified or any(slot.type.has_labels for slot in slots):
             casts = casts_in_sides(self.context, sides, is_recursive=last is not None)
             sides = [_with_casts(side, types) for side, types in zip(sides, casts, strict=True)]
         elif source.kind != pb.Source.UNION:

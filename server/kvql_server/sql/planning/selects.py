@@ -17,7 +17,14 @@ from kvql_server.sql.operators.joins import HashJoin, Join
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import OneRow, Scan
 from kvql_server.sql.operators.subqueries import Apply
-from kvql_server.sql.planning import access, aggregates_and_windows, functional_dependencies, paging, predicate_pushdown
+from kvql_server.sql.planning import (
+    access,
+    aggregates_and_windows,
+    functional_dependencies,
+    paging,
+    predicate_pushdown,
+    spelling_checks,
+)
 from kvql_server.sql.planning.clauses import Clauses, Order
 from kvql_server.sql.planning.joining import Joiner
 from kvql_server.sql.planning.plan_builder import Flow
@@ -201,6 +208,8 @@ def _sort(flow: Flow, clauses: Clauses, slots: Sequence[Slot], ties: Sequence[So
     count = command.limit + command.offset if has_limit and command.HasField("limit") else 0
     sort = Sort(flow.last, [*keys, *ties], count or None, reverses_ties=not clauses.is_grouped and scan.has_pairs)
     sort.command = command if count else None
+    sort.checks = spelling_checks.of_sort(flow.context, clauses, slots)
+    sort.reads |= {check.slot for check in sort.checks}
     flow.last = sort
     if isinstance(scan, Scan):
         nodes = [one.node for one, some in zip(orders, each, strict=True) for _ in some]
@@ -270,7 +279,7 @@ def _ordering(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> Ordering:
     fields: list[tuple[str, ...]] = []
     for key, node in zip(sort.keys, nodes, strict=False):
         field = scan.field_of(node)
-        if field is None or key.descending is not descending or _has_nulls_ahead(scan, key, node):
+        if field is None or key.descending is not descending or (fields and _has_nulls_ahead(scan, key, node)):
             break
         fields.append(field.path)
     return Ordering(fields, descending, has_more=len(fields) < len(nodes))
@@ -293,13 +302,13 @@ def _has_nulls_ahead(scan: Scan, key: SortKey, node: Node) -> bool:
 
 
 def _place_nulls(scan: Scan, sort: Sort, nodes: Sequence[Node], lookup: Lookup, width: int) -> None:
-    """Tell a walk through an index which keys have NULL last, although the index has it first. ``width`` is the number
-    of keys with the same direction."""
+    """Tell a walk through an index which keys have NULL as their largest value, although the index has it as the
+    smallest. ``width`` is the number of keys with the same direction."""
     if lookup.tied:
         width = lookup.tied - lookup.equal + sort.received.turn_in(lookup)
     keys = sort.keys[:width]
-    is_moved = [key.moves_nulls_back and not access.is_never_null(scan, nodes[at]) for at, key in enumerate(keys)]
-    sort.received.postpones_nulls = is_moved[0]
+    is_moved = [key.has_largest_null and not access.is_never_null(scan, nodes[at]) for at, key in enumerate(keys)]
+    sort.received.moves_nulls = is_moved[0]
     sort.unsettled = [key.slot for at, key in enumerate(keys) if at and is_moved[at]]
 
 

@@ -224,9 +224,9 @@ class From:
         rules, own = self._context.builder.rules, [one.name for one in view.record.fields]
         with self._context.under(rules_of_view(view.dialect, rules)), self._context.in_view():
             plan = self._queries.plan(view.query, self._queries.nest_in(self._nest), None)
-            if not rules.dialect.has_json_scalars:
-                flow = Flow(plan.last)
-                plan = plan._replace(slots=[*map(flow.without_json_null, plan.slots)], last=flow.last)
+            flow = Flow(plan.last)
+            slots = [slot if rules.keeps_json_null(slot.type) else flow.without_json_null(slot) for slot in plan.slots]
+            plan = plan._replace(slots=slots, last=flow.last)
         if view.dialect is not rules.dialect:
             flow = Flow(plan.last)
             plan = plan._replace(slots=[*map(flow.normal, plan.slots)], last=flow.last)
@@ -253,6 +253,8 @@ class From:
 
         context = self._context
         slots = [context.slot(_type_in_report(column.type), column.name) for column in report.columns]
+        for slot in slots:
+            slot.is_from_documents = True
         # like a query of WITH, it is computed only once, even if a subquery runs for each row
         shared = SharedRows(ReportRows(context, report, slots), slots)
         shared.is_repeated = self._queries.may_repeat
@@ -459,7 +461,7 @@ class From:
             return sides[0]
         types = {node: context.builder.translate(node).type for node in (left, right)}
         sql = implicit.common_type(types.values())
-        if sql is None:
+        if sql is None or not context.builder.rules.for_operands(types.values()).dialect.unifies_columns:
             return sides[0]
         fitting = {node: own for node in sides if (own := types[node].sql) is not None and own.name == sql.name}
         # a side that needs no conversion wins, and to lose a length or a scale counts as one

@@ -82,7 +82,7 @@ def _seeker(join: HashJoin, after: Sequence[Operator], last: Operator, keys: Seq
         origin = next(
             (one for one in column_lineage.origins_of(last, [key.slot for key in keys]) if one.scan is scan), None
         )
-        fields = () if origin is None else ordering_of(origin, keys, has_any_nulls=keys[0].moves_nulls_back).fields
+        fields = () if origin is None else ordering_of(origin, keys, has_any_nulls=keys[0].has_largest_null).fields
         if not fields:
             return None
     usable = [index for index in scan.table.record.indexes if not (index.condition or index.nulls_equal)]
@@ -140,4 +140,4 @@ def _part(
         return None
     is_exact = shared == len(rest) == len(keys) and not keys[0].descending
     tied = 0 if is_exact else len(slots) + shared
-    return Part(index, slots, own, keys[0].descending, tied, keys[0].moves_nulls_back)
+    return Part(index, slots, own, keys[0].descending, tied, keys[0].has_largest_null)

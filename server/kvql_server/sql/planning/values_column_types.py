@@ -1,6 +1,6 @@
 """Find a common type for each column of VALUES or of a set operation.
 
-KVQL's own rules do this only for enums.
+A column with values from documents keeps the type of each value.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ def _wanted(context: Context, column: Sequence[Slot]) -> list[SqlType | None]:
     rules = context.builder.rules
     typed = [slot for slot in column if slot not in context.quoted]
     sql = implicit.common_type(dict.fromkeys([slot.type for slot in typed]))
-    if sql is None or not (sql.has_labels or context.dialect.unifies_columns):
+    if sql is None or not (sql.has_labels or context.rules_for(column).dialect.unifies_columns):
         return [None] * len(column)
     if sql.name == "text":
         return [sql if implicit.carries_padding(slot.type.sql, rules) else None for slot in column]
@@ -56,7 +56,7 @@ def casts_in_sides(context: Context, sides: Sequence[Side], *, is_recursive: boo
             raise _other_type_overall(at, own.written)
         if (
             is_recursive
-            and context.dialect.unifies_columns
+            and context.rules_for((first, second)).dialect.unifies_columns
             and Type.JSON not in first.type.stored
             and len(first.type.stored) == 1
             and (sql := first.type.sql) is not None

@@ -366,7 +366,7 @@ class WriteBinder:
         if parts:
             return names.star(parts[0])
         columns = names.members[0].star(is_alone=True)
-        if self.context.dialect.returns_all_sources:
+        if self.context.dialect.writes_as_postgres:
             columns += [(name, node) for name, node in names.columns if node.slots.isdisjoint(self.target.slots)]
         return columns
 

@@ -15,12 +15,13 @@ from kvql.values.sql_types import SqlType
 from kvql_server.catalog.records import Field, Index, Namespace, formula_in
 from kvql_server.sql.expressions import Item, Scope, gin_index_keys
 from kvql_server.sql.expressions.canonical import Form, Forms
+from kvql_server.sql.expressions.frozen_meaning import is_neutral
 from kvql_server.sql.expressions.library import casts, functions
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.functions import Scalar
 from kvql_server.sql.expressions.library.signatures import TEXT
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.partial_indexes import bind_stored, divides_fields
+from kvql_server.sql.expressions.partial_indexes import bind_stored
 from kvql_server.sql.expressions.trees import Node, walk
 from kvql_server.sql.expressions.typed_tree import TypedNode
 
@@ -83,7 +84,7 @@ def _formula(stored: str, fields: tuple[Field, ...], dialect: Dialect, rules: Ru
     reads_padding = any(casts.is_read_raw(one.type.declared, Rules()) for one in parts)
     if dialect.has_editions != rules.dialect.has_editions and (reads_padding or not ignores_rules):
         return None
-    if dialect is not rules.dialect and divides_fields(stored, fields):
+    if dialect is not rules.dialect and not ignores_rules and not is_neutral(stored, fields):
         return None
     return _Formula(root.op, Forms(scope).of(root), ignores_rules)
 

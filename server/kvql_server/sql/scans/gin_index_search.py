@@ -22,7 +22,16 @@ from kvql_server.sql.expressions import gin_index_keys
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.fields import MISSING
 from kvql_server.sql.expressions.gin_index_keys import SCALARS, has_members
-from kvql_server.sql.expressions.index_predicates import Condition, Members, Ranges, Written, equality_of, restricted
+from kvql_server.sql.expressions.index_predicates import (
+    Condition,
+    Members,
+    Ranges,
+    Restriction,
+    Written,
+    equality_of,
+    has_time,
+    restricted,
+)
 from kvql_server.sql.expressions.index_terms import UNTIL, part
 from kvql_server.sql.expressions.indexable_columns import compare_as_stored
 from kvql_server.sql.expressions.library import arrays
@@ -30,6 +39,7 @@ from kvql_server.sql.expressions.library.operand_coercion import Quoted
 from kvql_server.sql.expressions.library.operand_coercion import read as read_beside
 from kvql_server.sql.expressions.library.operand_types import of_type
 from kvql_server.sql.expressions.library.ordering import json_python
+from kvql_server.sql.expressions.library.spelt_values import LENGTH_MAX
 from kvql_server.sql.expressions.trees import walk
 from kvql_server.sql.expressions.typed_tree import TypedNode
 from kvql_server.sql.scans import expression_index_matching
@@ -188,11 +198,21 @@ def _searches(choices: _Choices, place: _Place, at: int, constants: Sequence[Any
     ]
 
 
+def _numeric_strings(restriction: Restriction) -> list[str]:
+    """Return every string that spells one of the numbers in an equality."""
+    return [
+        last[:end] for first, last in restriction.spelt for end in range(len(first), min(len(last), LENGTH_MAX) + 1)
+    ]
+
+
 def _equal(written: Written, place: _Place, constants: Sequence[Any]) -> list[Ranges]:
     """Return the search for a field that must equal one of some values. Then it also contains this value."""
     found = [one for one in restricted(written, constants) if one.operator == pb.OP_EQ]
-    each = [_containing(place, value) for one in found for value in (*one.constants, *one.doubted)]
-    if written.rules.dialect.reports_slips:  # a notice reports the arrays that contain the value
+    if any(one.spelt and has_time(one.constants) for one in found):
+        return []  # the index has no order in which to search for the other spellings of a time
+    values = [value for one in found for value in (*one.constants, *one.doubted, *_numeric_strings(one))]
+    each = [_containing(place, value) for value in values]
+    if written.rules.dialect.has_editions:  # a notice reports the arrays that contain the value
         scalars = [value for one in found for value in one.constants if type(value) in (str, int)]
         each += filter(None, [_containing(place, [value]) for value in scalars])
     return [_complete(place, [span for own in each for span in own[0]])] if each and all(each) else []

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from decimal import Decimal
 from itertools import product, takewhile
 from math import inf, prod
 from operator import eq, itemgetter
@@ -21,6 +22,7 @@ from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.gin_index_keys import is_sorted, letter
 from kvql_server.sql.expressions.index_predicates import Condition, Restriction, Written, restricted
 from kvql_server.sql.expressions.library import casts, type_mismatch_detection
+from kvql_server.sql.expressions.library.surprises import kind_of
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.own_order import sortable
 from kvql_server.transaction import Transaction
@@ -66,8 +68,8 @@ class Lookup(NamedTuple):
     search: Search
     """Finds all pairs that satisfy the condition."""
     others: Search | None
-    """Finds pairs whose field has another type. They cannot satisfy the condition, but a notice reports how many were
-    skipped."""
+    """Finds the pairs whose field has another type or spelling. They may satisfy the condition after a conversion, and
+    can belong anywhere in the order of ORDER BY."""
     equal: int
     """The number of fields that must equal constants."""
     tied: int = 0
@@ -85,7 +87,7 @@ class Lookup(NamedTuple):
     @property
     def rows_max(self) -> int | None:
         """The number of rows that the search can find at most, if it looks up values in a unique index."""
-        if not (self.declared.unique and self.has_whole_terms and self.search.order == "all"):
+        if not (self.declared.unique and self.has_whole_terms and self.search.order == "all") or self.others:
             return None
         has_null = any(part.startswith(NULL) for start, _ in self.search.ranges for part in start.split(PART))
         return None if has_null else len(self.search.ranges)
@@ -153,13 +155,26 @@ def candidates(record: Namespace, where: Condition) -> Iterator[Lookup]:
             yield from of_members
         doubted = _equal(index, found, with_doubted=True)[: len(equal)]
         if lookup := _lookup(index, doubted if prod(map(len, doubted)) <= 4 * TERMS_MAX else equal, rest):
-            yield _with_loose(lookup, where, found)
+            yield _with_loose(_with_spelt(lookup, found), found)
     yield from of_members
 
 
-def _with_loose(lookup: Lookup, where: Condition, found: Sequence[Restriction]) -> Lookup:
-    if not where.rules.dialect.reports_slips:
+def _with_spelt(lookup: Lookup, found: Sequence[Restriction]) -> Lookup:
+    """Add the entries in which one of the equal fields has a string that spells its constant."""
+    index = lookup.declared
+    ranges: list[_Range] = []
+    for at, path in enumerate(index.paths[: lookup.equal]):
+        spelt = next(one.spelt for one in found if one.path == path and one.operator == pb.OP_EQ)
+        for parts in product(*_equal(index, found)[:at]) if spelt else ():
+            before = "".join([part + PART for part in parts]) + index_terms.TEXT
+            ranges += [(before + first, before + last + index_terms.UNTIL) for first, last in spelt]
+    if not ranges:
         return lookup
+    ranges += lookup.others.ranges if lookup.others else ()
+    return lookup._replace(others=Search(index, tuple(ranges), FOUND_MAX))
+
+
+def _with_loose(lookup: Lookup, found: Sequence[Restriction]) -> Lookup:
     equal = [one for one in found if one.operator == pb.OP_EQ and None not in one.constants]
     paths = {one.path for one in equal if one.path and one.written.field.type.stored >= {Type.JSON, Type.TEXT}}
     fields = lookup.declared.paths[: lookup.equal]
@@ -206,6 +221,8 @@ def for_values(index: Index, values: Iterable[Any]) -> Lookup:
     sought = [value for value in values if value is not None]
     # the index of a ``char`` lacks the padding. In other indexes, this only finds needless pairs
     sought += [value.rstrip(" ") for value in sought if type(value) is str and value.endswith(" ")]
+    if not index.constraint:  # a key also finds the number with its digits
+        sought += [Decimal(value) for value in sought if type(value) is str and kind_of(value)]
     parts = sorted(set(map(index_terms.part, sought)))
     ranges = [entries_of(part) if len(index.paths) == 1 else (part + PART, part + index_terms.UNTIL) for part in parts]
     return Lookup(index, Search(index, tuple(ranges), FOUND_MAX), None, 1)
@@ -271,6 +288,7 @@ def repeated(record: Namespace, where: Condition, lookup: Lookup, ordering: Orde
         made = _lookup(index, equal, rest) if prod(map(len, equal)) <= most else None
         if made is None:
             raise Unusual
+        made = _with_spelt(made, found)
         if order == "all":
             return Lookup(index, made.search, made.others, count, 0, None, lookup.loose)
         return Lookup(index, Search(*made.search[:3], order), made.others, count, lookup.tied, None, lookup.loose)
@@ -358,7 +376,7 @@ def for_order(record: Namespace, where: Condition, chosen: Lookup | None, orderi
         if len(equal) == first and all(len(parts) == 1 for parts in equal):
             rest = [r for r in found if r.path == own[0] and r.operator != pb.OP_EQ and not r.allows_others]
             if (lookup := _lookup(index, equal, rest)) is not None:
-                lookup = _with_loose(lookup, where, found)
+                lookup = _with_loose(_with_spelt(lookup, found), found)
                 search = lookup.search._replace(order="last" if ordering.descending else "first")
                 fitting.append(lookup._replace(search=search, tied=0 if is_exact else first + shared))
     return max(fitting, key=lambda one: one.tied or inf, default=None)
@@ -454,8 +472,10 @@ def _others(index: Index, before: Sequence[str], start: str, end: str) -> Search
 def _bounds(restriction: Restriction) -> tuple[str, str]:
     """Return the range of the parts that a comparison allows. It may be a little too large."""
     operator, constants = restriction.operator, restriction.doubted or restriction.constants
-    if restriction.doubted and operator == pb.OP_GT:
-        operator = pb.OP_GE
+    if restriction.doubted and operator in (pb.OP_GT, pb.OP_LT):
+        operator = pb.OP_GE if operator == pb.OP_GT else pb.OP_LE
+    if operator in (pb.OP_LT, pb.OP_LE):
+        return _between(operator, constants[-1], constants[-1])
     if operator == pb.OP_STARTS_WITH:
         return index_terms.prefix_range(constants[0])
     return _between(operator, constants[0], constants[-1])

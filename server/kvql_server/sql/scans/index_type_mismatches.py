@@ -1,6 +1,6 @@
 """Find out whether an indexed field contains numbers or numeric strings (``library.surprises``).
 
-A lookup of ``zip = 5201`` never reads the row with ``'5201.0'``, so the condition can't notice it. But an index sorts
+A join that looks up 5201 never reads the row with ``'5201.0'``, so the condition can't notice it. But an index sorts
 its entries by type, and a single seek usually shows that there are no numeric strings at all.
 """
 
@@ -48,6 +48,14 @@ async def contains(find: Find, index: Index, prefix: str, kinds: int) -> bool:
         if found is not None and found.keys:
             return True
     return bool(kinds & NUMERIC_STRING) and await _contains_numeric_string(find, index, prefix + index_terms.TEXT)
+
+
+async def is_mixed(find: Find, lookup: Lookup) -> bool:
+    """Return whether the field that a lookup reads in order has both numbers and numeric strings."""
+    prefix = prefix_of(lookup, lookup.equal)
+    return await contains(find, lookup.declared, prefix, NUMBER) and await contains(
+        find, lookup.declared, prefix, NUMERIC_STRING
+    )
 
 
 async def search_for_twins(find: Find, index: Index, prefix: str, values: Iterable[Any]) -> Search | None:

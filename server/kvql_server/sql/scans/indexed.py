@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from functools import partial
 from math import inf
 from typing import Final
 
@@ -34,15 +35,17 @@ class Rows:
     """Counts the rows of a statement that satisfy its condition. Reading in the order of ORDER BY stops when there are
     enough."""
 
-    __slots__ = ("count", "postpones_nulls", "spare", "turned", "wanted")
+    __slots__ = ("count", "moves_nulls", "spare", "turned", "wanted", "watches_mixture")
 
     def __init__(self, wanted: int = 0) -> None:
         self.wanted = wanted
         self.count = 0
         self.spare = FOUND_MAX
         """The number of pairs beyond ``wanted`` after which the index is given up, unless the end is near."""
-        self.postpones_nulls = False
-        """Whether the first key of ORDER BY has NULL last, so that these entries must be read after the others."""
+        self.moves_nulls = False
+        """Whether the first key of ORDER BY has NULL as its largest value. An index has it as the smallest."""
+        self.watches_mixture = False
+        """Whether all pairs must be read if the field has both numbers and numeric strings."""
         self.turned: tuple[int, tuple[str, ...]] | None = None
         """The position of the first key of ORDER BY that has the other direction, and its field."""
 
@@ -159,12 +162,11 @@ async def _without_field(transaction: Transaction, namespace: str, lookup: Looku
 
 
 async def _others(transaction: Transaction, namespace: str, lookup: Lookup) -> list[str] | None:
-    """Return the keys of the pairs that only cause notices, or None if there are too many."""
+    """Return the keys for ``Lookup.others`` and ``Lookup.containers``, or None if there are too many."""
     keys = await _containers(transaction, namespace, lookup) if lookup.loose and transaction.abilities.is_near else []
     if lookup.others is None or keys is None:
         return keys
-    with transaction.looking():  # if one of these pairs changes, the result of the statement stays the same
-        found = await transaction.indexes.find(namespace, lookup.others)
+    found = await transaction.indexes.find(namespace, lookup.others)
     return None if found is None else [*keys, *found.keys, *found.changed]
 
 
@@ -196,13 +198,18 @@ async def _in_order(
     too many pairs do not satisfy the condition."""
     if (others := await _others(transaction, namespace, lookup)) is None:
         raise TooFar
+    if rows.watches_mixture:
+        from kvql_server.sql.scans.index_type_mismatches import is_mixed
+
+        if await is_mixed(partial(transaction.indexes.find, namespace), lookup):
+            raise TooFar
     async for page in pages(transaction, namespace, path, [*dict.fromkeys(others)]):
         yield page
     # these include the transaction's own writes, which may belong anywhere in the order, so their rows do not count
     rounds = Rounds(lookup.search, lookup.tied, rows.wanted + rows.count, lambda: rows.count)
     rounds.seen.update(others)
-    if rows.postpones_nulls:
-        rounds.postpone_nulls(lookup.equal)
+    if rows.moves_nulls:
+        rounds.move_nulls(lookup.equal)
     rounds.turned = rows.wanted if rows.turn_in(lookup) else 0
     most = min(rows.wanted + rows.spare, FOUND_MAX)
     while rounds.is_worth(most) and (found := await transaction.indexes.find(namespace, rounds.search)) is not None:
@@ -218,7 +225,7 @@ class Rounds:
     """The searches that read an index in order until a query has ``wanted`` rows. ``count`` returns how many it has.
     For ``tied``, see ``Lookup``."""
 
-    __slots__ = ("_count", "_nulls", "_tied", "_wanted", "search", "seen", "turned")
+    __slots__ = ("_count", "_later", "_tied", "_wanted", "search", "seen", "turned")
 
     def __init__(self, search: Search, tied: int, wanted: int, count: Callable[[], int]) -> None:
         self.search = search._replace(limit=wanted)
@@ -226,16 +233,17 @@ class Rounds:
         self.turned = 0
         """The number of rows to take from the other end of the last ties, as for ``ORDER BY a, b DESC``, or 0."""
         self._tied, self._wanted, self._count = tied, wanted, count
-        self._nulls: tuple[str, str] | None = None
+        self._later: tuple[str, str | None] | None = None
         """The range to read once the search has come to its end."""
 
-    def postpone_nulls(self, position: int) -> None:
-        """Read the entries with NULL in this field last. The fields before it must be the same in all entries."""
+    def move_nulls(self, position: int) -> None:
+        """Treat NULL as the largest value of this field. The fields before it must be the same in all entries."""
         name, [(start, end)], limit, order = self.search
         after_nulls = PART.join([*start.split(PART)[:position], AFTER_NULL])
         if start < after_nulls:  # otherwise a comparison has left out NULL
-            self._nulls = start, after_nulls
-            self.search = Search(name, ((after_nulls, end),), limit, order)
+            nulls, values = (start, after_nulls), (after_nulls, end)
+            now, self._later = (values, nulls) if order == "first" else (nulls, values)
+            self.search = Search(name, (now,), limit, order)
 
     def keys(self, found: Found) -> Iterator[list[str]]:
         """Yield the keys that no earlier round had. Compute the rows of each list before you take the next."""
@@ -268,15 +276,15 @@ class Rounds:
     def advance(self, last: str | None) -> bool:
         """Let ``search`` find the entries after ``last``. Return False if the query needs none of them."""
         has_enough = last is not None and self._count() >= self._wanted and is_ordered(last)
-        if last is None and self._nulls is not None and (missing := self._wanted - self._count()) > 0:
-            self.search = Search(self.search.name, (self._nulls,), missing, "first")
-            self._nulls = None
+        if last is None and self._later is not None and (missing := self._wanted - self._count()) > 0:
+            self.search = Search(self.search.name, (self._later,), missing, self.search.order)
+            self._later = None
             return True
         if last is None or (has_enough and not self._tied):
             return False
         name, [(start, end)], limit, order = self.search
         if has_enough:  # only the pairs that tie with the last one are missing
-            self._nulls = None
+            self._later = None
             start = PART.join(term_of(last).split(PART)[: self._tied])
             end = start + UNTIL
         rest = ((last + "\0", end) if order == "first" else (start, last),)

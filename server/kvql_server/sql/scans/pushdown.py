@@ -14,7 +14,7 @@ from kvql.values import Type, literal
 from kvql_server.engines.peers import Grouping, Test
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.fields import shown
-from kvql_server.sql.expressions.index_predicates import Condition, is_misleading
+from kvql_server.sql.expressions.index_predicates import Condition, has_time
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.operand_coercion import OF_FIELD, Quoted, Types
 
@@ -73,9 +73,7 @@ def of_condition(where: Condition) -> Pushed | None:
             or (_OPERATORS[one.operator] != ("in",) and own_order.sortable(one.field.type))
             or casts.normal_when_read(one.field.type.declared, where.rules)
             or not is_copied(one.field.path, one.field.type.stored, *kinds)
-            or (
-                one.field.type.stored == OF_FIELD and is_misleading(one.operator, constants)
-            )  # other pairs need a notice
+            or (one.field.type.stored == OF_FIELD and has_time(constants))  # the engine would compare strings
         ):
             return Pushed(tuple(tests), is_whole=False) if tests else None
         operators = _OPERATORS[one.operator]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -150,7 +150,7 @@ class Program:
         return JsonType(call, terms[0]) if is_of_field and isinstance(terms[0], Field) else call
 
     def _keeps_null(self, item: Item) -> bool:
-        return item.type.is_json and self._rules.dialect.has_json_scalars
+        return self._rules.keeps_json_null(item.type)
 
     def _member(self, member: Field | Along, item: Item) -> Term:
         return JsonMember(member) if self._keeps_null(item) else member
@@ -233,7 +233,7 @@ class Program:
         """Return the field that ``a.b``, ``a[0]`` or ``a ->> 'b'`` reads, if the last step is constant."""
         steps: list[Any] = []
         is_shown = node.op == pb.OP_CALL and node.name == "->>"
-        is_arrow = node.op == pb.OP_CALL and self._rules.dialect.has_json_scalars
+        is_arrow = (is_shown or node.name == "->") and self._keeps_null(self._items[node.children[0]])
         while node.op in (pb.OP_FIELD, pb.OP_INDEX) or node.name == "->" or (is_shown and not steps):
             if self._items[node].is_special:
                 break
@@ -300,8 +300,7 @@ class Program:
         """Return the terms for the results of CASE, or the arguments of ``coalesce``."""
         builder, plain = scratch(self._now), [self._items[node] for node in nodes]
         items = branches.converted(builder, operands(builder, plain))
-        counted = comparands.in_days(builder, items)
-        checked = doubts.alternatives(builder, counted)
+        checked = comparands.in_days(builder, items)
 
         def prepared(at: int, builder: Builder, given: list[Item]) -> Item:
             own = operands(builder, plain)
@@ -312,7 +311,7 @@ class Program:
                 return Fixed(checked[at].value)
             if checked[at] is items[at]:
                 return below(nodes[at])
-            kernel = kernel_selection.of_alternative(keeps_numbers=checked[at] is counted[at])
+            kernel = kernel_selection.alternative
             return self._call("an alternative", None, [(below(nodes[at]), plain[at])], partial(prepared, at), kernel)
 
         return list(map(term, range(len(nodes))))
@@ -383,26 +382,19 @@ class Program:
         call.is_volatile = bool(node.kind & VOLATILE)
         if (period := _kernel_of(node).period) is not None:
             call.coarser = partial(calls.coarser, period)
-        return call.watch(self._witness(node, items, constants or {}))
+        return call.watch(self._witness(node, items))
 
-    def _witness(self, node: Node, items: Sequence[Item], constants: Mapping[int, Any]) -> ComparisonWitness | None:
-        """Return the witness for a test for equality, if it has an untyped operand."""
-        if not self._rules.dialect.reports_slips:
-            return None
-        if node.op == pb.OP_ANY and len(items) == 2 and not items[0].is_constant:
+    def _witness(self, node: Node, items: Sequence[Item]) -> ComparisonWitness | None:
+        """Return the witness for a test for equality between stored values, if one of them is untyped."""
+        if node.op == pb.OP_ANY and len(items) == 2 and not items[0].is_constant and items[1].rows:
             is_membership = node.step.argument == (pb.OP_NE if node.step.flags & EVERY else pb.OP_EQ)
-            if is_membership and 1 in constants:
-                return ComparisonWitness([0], type_mismatch_detection.Twins(*constants[1]))
-            if is_membership and items[1].rows and untyped.may_mix([items[0].type, items[1].rows[0].type]):
-                return ComparisonWitness([0, 1], type_mismatch_detection.Twins())
+            if is_membership and untyped.may_mix([items[0].type, items[1].rows[0].type]):
+                return ComparisonWitness([0, 1])
         is_equality = node.op in (pb.OP_EQ, pb.OP_NE, pb.OP_DISTINCT, pb.OP_IN) or _kernel_of(node).tests_equality
-        if not is_equality or (len(items) > 2 and items[0].is_constant):
-            return None
-        if not untyped.may_mix([item.type for item in items]):
-            return None
         columns = [at for at, item in enumerate(items) if not item.is_constant]
-        twins = type_mismatch_detection.Twins(*constants.values())
-        return ComparisonWitness(columns, twins) if columns and (twins.kinds() or len(columns) > 1) else None
+        if not is_equality or len(columns) < 2 or items[0].is_constant:
+            return None
+        return ComparisonWitness(columns) if untyped.may_mix([item.type for item in items]) else None
 
     def _constants(self, node: Node, items: list[Item]) -> dict[int, Any] | None:
         """Return the values that the constant operands have beside the others, by their indexes."""
@@ -416,6 +408,7 @@ class Program:
             return {}
         if any(item.is_constant for item in items) and (op in _MEETING or meet is not None):
             builder = scratch(self._now)
+            builder.rules = self._rules.for_operands([item.type for item in items])
             own = operands(builder, items)
             with suppress(Error):
                 is_ordered = op not in (pb.OP_EQ, pb.OP_NE, pb.OP_DISTINCT, pb.OP_IN)

@@ -13,19 +13,16 @@ import numpy as np
 
 from kvql_server.engines.column_cache.growing import Array, Growing
 from kvql_server.request.running_request import Work
-from kvql_server.sql.expressions.library.surprises import NUMBER, NUMERIC_STRING, OPPOSITE, kind_of, kinds_in
-from kvql_server.sql.expressions.library.type_mismatch_detection import Twins
+from kvql_server.sql.expressions.library.surprises import NUMBER, NUMERIC_STRING, kind_of, kinds_in
 from kvql_server.sql.expressions.subquery_results import Members
 from kvql_server.sql.vectors import kinds
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.dictionary import STEP
 from kvql_server.sql.vectors.documents import Documents, opened
-from kvql_server.sql.vectors.kernels import numbers
-from kvql_server.sql.vectors.kinds import Coded, Mask, Plain, Typed, either, some
+from kvql_server.sql.vectors.kinds import Coded, Mask, Plain, either, some
 
 _DICTIONARY_PER_ROW: Final = 64
 """If a dictionary has more unclassified values for each row of a batch, only the rows are classified."""
-_TOLERANCE: Final = 1e-14
 
 
 class _DictionaryKinds:
@@ -98,57 +95,6 @@ async def kinds_of(column: Sequence[Any], wanted: int, work: Work) -> int:
     return found
 
 
-def _approximated(values: Sequence[Any]) -> Array:
-    """Convert numbers and numeric strings to floats, and all other values to NaN."""
-    return np.array([float(value) if kind_of(value) else np.nan for value in values], np.float64)
-
-
-async def _coded_floats(vector: Coded, work: Work) -> Array:
-    """Return ``_approximated`` for each row. The dictionary keeps the results for later statements."""
-    dictionary = vector.dictionary
-    known = dictionary.kept("floats", lambda: Growing(np.float64))
-    if len(dictionary) - known.size > _DICTIONARY_PER_ROW * len(vector):
-        found = np.empty(len(vector), np.float64)
-        for start in range(0, len(vector), STEP):
-            await work.turn()
-            found[start : start + STEP] = _approximated(list(vector[start : start + STEP]))
-        return found
-    while (start := known.size) < len(dictionary):
-        found = _approximated(dictionary.values[start : start + STEP])
-        known.add(found, len(found))
-        await work.turn()
-    return known.array.take(vector.codes)
-
-
-class _Neighborhoods:
-    """Narrow intervals around some constants, which allow for rounding errors."""
-
-    def __init__(self, constants: Sequence[Any]) -> None:
-        centers = _approximated(constants)
-        centers = np.sort(centers[np.isfinite(centers)])
-        margins = np.abs(centers) * _TOLERANCE
-        self._lows = np.append(centers - margins, np.inf)
-        self._highs = centers + margins
-
-    def _contain(self, floats: Array) -> Mask:
-        if len(self._highs) == 1:
-            return some((floats >= self._lows[0]) & (floats <= self._highs[0]))
-        return some(floats >= self._lows.take(self._highs.searchsorted(floats)))
-
-    async def rows(self, vector: Plain | Documents, kind: int, work: Work) -> Mask:
-        """Return the rows whose values have this kind, and may equal a constant after a conversion."""
-        if isinstance(vector, Documents):
-            vector, _ = await vector.read(work)
-        rows = await rows_with(vector, kind, work)
-        if rows is None or isinstance(vector, Constant):
-            return rows
-        coded = vector if isinstance(vector, Coded) else vector.odd
-        near = None if coded is None else self._contain(await _coded_floats(coded, work))
-        if kind == NUMBER and isinstance(vector, Typed) and vector.domain <= kinds.FLOAT:
-            near = either(near, self._contain(numbers.floats(vector)))
-        return None if near is None else some(rows & near)
-
-
 def _has_only_strings(vector: Any) -> bool:
     if isinstance(vector, Constant) and isinstance(vector.value, Members):
         return vector.value.only_type is str
@@ -156,14 +102,10 @@ def _has_only_strings(vector: Any) -> bool:
 
 
 class ComparisonWitness:
-    """Finds the rows that compare a numeric string with a number.
+    """Finds the rows that compare a numeric string with a number. The code for single rows compares their values."""
 
-    It leaves out the rows that are far from every constant. The code for single rows makes the exact comparison."""
-
-    def __init__(self, columns: Sequence[int], constants: Twins) -> None:
+    def __init__(self, columns: Sequence[int]) -> None:
         self._columns = columns
-        self._kinds = constants.kinds()
-        self._near = _Neighborhoods(constants.constants if self._kinds else ())
 
     async def rows(self, inputs: Sequence[Any], result: Plain, active: Mask, work: Work) -> list[int]:
         mixed = await self._mixed([inputs[at] for at in self._columns], work)
@@ -175,9 +117,6 @@ class ComparisonWitness:
     async def _mixed(self, columns: Sequence[Any], work: Work) -> Mask:
         subject, *others = columns
         mixed: Mask = None
-        for kind in (NUMBER, NUMERIC_STRING):
-            if OPPOSITE[self._kinds] & kind:
-                mixed = either(mixed, await self._near.rows(subject, kind, work))
         for other in others:
             for a, b in ((subject, other), (other, subject)):
                 strings = None if _has_only_strings(b) else await rows_with(a, NUMERIC_STRING, work)

@@ -22,7 +22,7 @@ def keeps_keys(record: Namespace, kept: Container[str]) -> bool:
     if any(index.condition for index in uniques) or any(len(path) != 1 for path in paths):
         return False
     if any(key.match_full and key.not_valid for key in record.foreign_keys):
-        return False  # see ``Dialect.rechecks_partial_keys``
+        return False  # every UPDATE rechecks such a key
     columns = {path[0] for path in paths}.union(*[key.columns for key in record.foreign_keys])
     generated = {field.name for field in record.fields if field.generated}
     return all(column in kept and column not in generated for column in columns)

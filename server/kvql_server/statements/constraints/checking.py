@@ -37,7 +37,6 @@ from kvql_server.statements.constraints import declared, violations
 from kvql_server.statements.constraints.row_lookup import Row, Table, Turn, Values, table_of, values_of
 from kvql_server.statements.constraints.single_row_checks import check as check_row
 from kvql_server.statements.constraints.single_row_checks import completer
-from kvql_server.statements.constraints.wide_integers import narrow_columns
 from kvql_server.transaction import Transaction, scratch
 from kvql_server.transaction.index_use import pages_of
 
@@ -182,8 +181,8 @@ class _Checker:
                     await self.validate(child, key.name)
 
     def _rechecks(self, key: Constraint) -> bool:
-        is_wanted = self._rules.dialect.rechecks_partial_keys and not self._keys_off
-        return is_wanted and key.match_full and key.not_valid
+        """Return whether an UPDATE of other columns fails if this foreign key is partly NULL, as in PostgreSQL."""
+        return key.match_full and key.not_valid and not self._keys_off
 
     # ── rounds ────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -338,9 +337,6 @@ class _Checker:
         if (complete := completer(child.name, child.record, self._rules.zone)) is not None:
             value = complete(value, row.keys() - key.columns, entry.value)
         value_rule(child.record).check((value,))
-        narrow = narrow_columns(child.name, fields, self._rules.dialect)
-        if narrow is not None and transaction.statement_writes is not None:
-            narrow.report((value,), row.keys() - key.columns, transaction.statement_writes.notices)
         transaction.put(child.name, name, value, entry.expires_at, facts=of_fields(Kind.SET, key.columns))
 
     # ── checks ────────────────────────────────────────────────────────────────────────────────────────────────

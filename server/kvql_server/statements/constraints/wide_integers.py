@@ -1,7 +1,8 @@
 """Report numbers that PostgreSQL clients can't read from their column.
 
-In KVQL's own dialect, every integer column holds 64 bits. The PostgreSQL port describes a ``smallint`` or ``integer``
-column as having 16 or 32 bits, so it can't send a larger number. The write succeeds, but gets a notice.
+Up to 0.10, every integer column held 64 bits. INSERT and UPDATE now enforce the declared width, but a row that is
+stored as a whole value may come from an export or the history of such a table. The write succeeds, and gets a notice
+because the PostgreSQL port can't send the number.
 """
 
 from __future__ import annotations
@@ -92,4 +93,4 @@ def narrow_columns(table: str, fields: tuple[Field, ...], dialect: Dialect) -> N
         sql = named(field.type)
         if width := _BITS.get((sql.element or sql).name):
             bits[field] = width
-    return NarrowColumns(table, bits) if bits and not dialect.has_exact_types else None
+    return NarrowColumns(table, bits) if bits and dialect.has_editions else None

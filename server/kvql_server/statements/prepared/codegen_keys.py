@@ -18,7 +18,15 @@ from kvql_server.request.key_rule import allows_text
 from kvql_server.statements.keys import KEY_EXISTS, KEY_VALUE
 from kvql_server.statements.prepared.codegen import Code, need
 from kvql_server.statements.write.pair_validation import Admission
-from kvql_server.statements.write.put_decoding import COUNTED_AS, DEFAULT_TTL, PUT, UPDATE, UPSERT, names_columns
+from kvql_server.statements.write.put_decoding import (
+    COUNTED_AS,
+    DEFAULT_TTL,
+    PUT,
+    UPDATE,
+    UPSERT,
+    keeps_expiry,
+    names_columns,
+)
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.fast_path_reads import Reader
 from kvql_server.transaction.read_digest import EXISTENCE, VALUE
@@ -205,7 +213,8 @@ class ByKeys:
                 if mode == UPDATE:  # the string may be a mistake, see ``type_changes``
                     code.unless("type(v) is str and type(e.value) is not str")
             facts = "facts" if reads_old else "''"
-            code.add(f"writes.append(Put({self._storage}, k, {admit}(k, v, now, {mode != UPDATE}), {ends}, {facts}))")
+            end = f"{ends} if e is None else e.expires_at" if keeps_expiry(self._call, command, value) else ends
+            code.add(f"writes.append(Put({self._storage}, k, {admit}(k, v, now, {mode != UPDATE}), {end}, {facts}))")
         self._once_each(len(values))
         self._count(**{COUNTED_AS[mode]: str(len(values))})
         return "()", str(len(values)), 1

@@ -293,7 +293,12 @@ class Loops:
             pairs = f"{read}(io, {storage}, {path}, {chosen}, {scan.chosen.use}, {scan.order!r})"
         elif scan.lookup is not None and scan in self._sorted:
             assert scan.received is not None
-            walk = f"{self._lookup(scan)}, {scan.lookup.tied}, {scan.received.postpones_nulls}"
+            lookup = self._lookup(scan)
+            if scan.received.watches_mixture:
+                from kvql_server.statements.prepared.codegen_type_checks import unless_mixed
+
+                lookup = f"{code.bind(unless_mixed)}(io, {storage}, {lookup})"
+            walk = f"{lookup}, {scan.lookup.tied}, {scan.received.moves_nulls}"
             rest = f"{walk}, {self._sorted[scan]}, {wanted}, {code.bind(_Containers())}"
             pairs = f"{code.bind(_in_order)}(io, {storage}, {path}, {rest})"
         elif scan.lookup is not None:
@@ -319,22 +324,19 @@ class Loops:
         assert lookup is not None
         known = list(scan.where.places)
         if all(one.is_fixed for one in known):
-            return self._checked(scan, lookup, code.bind(lookup))
+            return code.bind(lookup)
         again = index_choice.repeated(scan.table.record, scan.where, lookup, scan.ordered_by)
-        return self._checked(scan, lookup, f"{code.bind(again)}({', '.join(map(code.known, known))})")
+        return f"{code.bind(again)}({', '.join(map(code.known, known))})"
 
-    def _checked(self, scan: Scan, planned: Lookup, lookup: str, sought: str = "") -> str:
+    def _checked(self, scan: Scan, planned: Lookup, lookup: str, sought: str) -> str:
         """Add ``Scan.check_kinds`` to the code of a lookup. ``sought`` is the code for the kinds of a join's values."""
         code = self._code
         for position, field in scan.compared_fields(planned.declared, planned.equal):
-            if field.constants is not None and field.constants.is_fixed and not field.constants.peek().kinds():
-                continue  # the constant is neither a number nor a numeric string
-            kinds = sought if field.constants is None else f"{code.known(field.constants)}.kinds()"
-            if kinds:
+            if sought:
                 from kvql_server.statements.prepared.codegen_type_checks import IndexCheck
 
                 check = code.bind(IndexCheck(field.comparison, position).check)
-                lookup = f"{check}(io, {self._storage(scan)}, {lookup}, {kinds}, skipped)"
+                lookup = f"{check}(io, {self._storage(scan)}, {lookup}, {sought}, skipped)"
         return lookup
 
     # ── joins and subqueries ──────────────────────────────────────────────────────────────────────────────────
@@ -511,7 +513,8 @@ class Loops:
         counted = code.name("r") if sort.unsettled else rows
         if isinstance(scan, Scan) and scan.received is sort.received:
             self._sorted[scan], self._wanted[scan] = f"{counted}.__len__", end
-        code.add(f"{rows} = []")
+        watched = {check: code.name("r") for check in sort.checks}
+        code.add(*[f"{values} = []" for values in (rows, *watched.values())])
         if sort.unsettled:
             code.add(f"{counted} = []")
         with code.block():
@@ -519,7 +522,11 @@ class Loops:
             if sort.unsettled:
                 is_settled = " and ".join([f"{slot.variable} is not None" for slot in sort.unsettled])
                 code.add(f"if {is_settled}: {counted}.append(None)")
+            for check, values in watched.items():
+                code.add(f"{values}.append({check.slot.variable})")
             code.add(f"{rows}.append(({self._order(sort.keys, reverse)}, {_names(kept)}))")
+        for check, values in watched.items():
+            code.unless(f"{code.bind(check.is_wrong)}({values})")
         code.add(*[f"{rows}.reverse()"] * (reverse and sort.reverses_ties))
         code.add(f"{rows}.sort(key={code.bind(itemgetter(0))}, reverse={reverse})")
         code.add(f"{rows} = [row for _, row in {rows}[:{end}]]")
@@ -539,6 +546,8 @@ class Loops:
                 with code.block(f"if ({state} := {groups}.get({key} := {self._key(group.keys)})) is None:"):
                     code.add(f"{state} = {groups}[{key}] = ({_names(carried)}, {empty})")
                 code.add(f"{_tuple(['_', *lists])} = {state}")
+            for name in [check.slot.variable for check in group.checks]:
+                code.unless(f"type({name}) is str and {code.bind(kind_of)}({name})")
             for call, values in zip(calls, lists, strict=True):
                 value = call.arguments[0].variable if len(call.arguments) == 1 else _names(call.arguments)
                 value = f"({self._order(call.order, False)}, {value})" if call.order else value
@@ -628,8 +637,8 @@ def _round(io: Reader, rows: list[Any], seen: set[Any] | None) -> list[Any]:
 
 
 def _check_others(io: Reader, storage: str, lookup: Lookup) -> None:
-    """Leave the statement to the executor if it skips pairs whose field has another type."""
-    others = lookup.others and io.look(storage, Search(lookup.others.name, lookup.others.ranges, 16))
+    """Leave the statement to the executor if it must also read pairs whose field has another type or spelling."""
+    others = lookup.others and io.find(storage, Search(lookup.others.name, lookup.others.ranges, 16))
     need(not others or not (others.keys or others.changed))
 
 
@@ -691,7 +700,7 @@ def _in_order(
     path: Path,
     lookup: Lookup,
     tied: int,
-    postpones_nulls: bool,
+    moves_nulls: bool,
     count: Callable[[], int],
     wanted: int,
     containers: _Containers,
@@ -702,8 +711,8 @@ def _in_order(
         _check_others(io, storage, lookup)
     need(not lookup.loose or not containers.keys(io, storage, lookup))
     rounds = indexed.Rounds(lookup.search, tied, wanted, count)
-    if postpones_nulls:
-        rounds.postpone_nulls(lookup.equal)
+    if moves_nulls:
+        rounds.move_nulls(lookup.equal)
     while True:
         found = io.find(storage, rounds.search)
         for keys in rounds.keys(found):

@@ -7,7 +7,6 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Any, Final
 
-from kvql.language.dialects import dialect_of
 from kvql.protocol.codec import decode_values
 from kvql.support.stepping import step
 from kvql.v1 import kvql_pb2 as pb
@@ -253,7 +252,7 @@ class Statements(ByKeys):
         request, converter = self._call.request, partial(Converter, self._transaction, self._call, namespace, record)
         need(not request.queries or (command.HasField("select") and not command.on_conflict.assignments))
         if command.HasField("select"):
-            need(not (dialect_of(request).casts_on_assignment or request.tell_expiry))  # these add casts, and a column
+            need(not request.tell_expiry)  # it adds a column
             found, plan = self._query(command.select)
             need(len((convert := converter(len(plan.slots))).named) == len(plan.slots))
             need(insert_rows.row_caster(self._call, self._transaction.time, plan.slots, convert.fields) is None)
@@ -374,7 +373,7 @@ def _rivals(indexes: list[Definition], io: Reader, storage: str, key: str, value
 def _spares_keys(assignments: Assignments, record: Namespace) -> bool:
     """Return whether SET changes nothing that a constraint compares with other rows."""
     if any(key.match_full and key.not_valid for key in record.foreign_keys):
-        return False  # see ``Dialect.rechecks_partial_keys``
+        return False  # every UPDATE rechecks such a key
     indexes = [index for index in record.indexes if index.unique or index.constraint]
     used = {() if formula_in(path) else path[:1] for index in indexes for path in index.paths}
     if () in used or any(index.condition for index in indexes) or any(field.generated for field in record.fields):

@@ -16,6 +16,7 @@ from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.surprises import OPPOSITE, Comparison, conflict, kind_of, kinds_in
 from kvql_server.sql.scans import index_type_mismatches
 from kvql_server.sql.scans.index_choice import Lookup
+from kvql_server.statements.prepared.codegen import need
 from kvql_server.transaction.fast_path_reads import Reader
 
 
@@ -47,6 +48,16 @@ def _contains(io: Reader, storage: str, lookup: Lookup, prefix: str, kinds: int)
         return io.direct.find(storage, search)
 
     return step(index_type_mismatches.contains(find, lookup.declared, prefix, kinds))
+
+
+def unless_mixed(io: Reader, storage: str, lookup: Lookup) -> Lookup:
+    """Return a lookup for ``min`` or ``max``, unless its field has both numbers and numeric strings."""
+
+    async def find(search: Search) -> Found | None:
+        return io.find(storage, search)
+
+    need(not step(index_type_mismatches.is_mixed(find, lookup)))
+    return lookup
 
 
 class HashedColumn:

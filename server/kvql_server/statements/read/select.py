@@ -26,7 +26,7 @@ from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import Plan
 from kvql_server.sql.scans.explain import Stage, explained, measured
 from kvql_server.statements.read import planned
-from kvql_server.statements.read.metadata_name_hints import correct_hints, has_field
+from kvql_server.statements.read.metadata_name_hints import correct_hints, refuse_hidden_fields
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.interfaces import SharedSnapshot
 
@@ -172,10 +172,8 @@ async def _finish(notices: list[Notice], ready: Ready, call: Call, at_end: AtEnd
     notices += expressions.notices(context.builder)
     for namespace in {table.namespace for table in tables if table.is_current} if notices else ():
         await correct_hints(transaction, call, namespace, notices)
-    for (namespace, name), notice in context.if_field.items():
-        lent = [table.lent.message.columns for table in tables if table.lent and table.namespace == namespace]
-        if name in lent[0] if lent else await has_field(transaction, call, namespace, name):
-            notices.append(notice)
+    if context.if_field:
+        await refuse_hidden_fields(context, tables)
     if at_end is not None:
         at_end()
 

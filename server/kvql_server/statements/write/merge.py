@@ -31,7 +31,7 @@ from kvql_server.sql.planning.write_plans import MergePlan, SetPlan
 from kvql_server.sql.planning.writes import When, expressions_in, from_clause
 from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.statements.constraints import defaults
-from kvql_server.statements.read.metadata_name_hints import correct_hints
+from kvql_server.statements.read.metadata_name_hints import correct_hints, refuse_hidden_fields
 from kvql_server.statements.write.inserts import insert
 from kvql_server.statements.write.inserts.insert_rows import VALUE, Converter
 from kvql_server.statements.write.inserts.on_conflict import Conflicts
@@ -65,6 +65,7 @@ async def merge(transaction: Transaction, call: Call) -> Result:
             actions = await aside(call.work, total_steps(expressions_in(command)), made.actions)
             if call.request.mode == pb.MODE_EXPLAIN:
                 return explained(made.stages())
+            await refuse_hidden_fields(planner.context)
             names = PlannedNames(planner, plan, is_alone=False, may_add_fields=bool(made.updates))
             await made.run(actions)
             if made.count:

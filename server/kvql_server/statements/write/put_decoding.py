@@ -63,6 +63,8 @@ class Run:
     """The facts of each pair, unless all are simply set. Only a run of one statement has them."""
     are_computed: Sequence[bool] = ()
     """Whether each value has arrived as an expression. It is empty if none has."""
+    kept_expiry: dict[int, int | None] | None = None
+    """The expiry of each pair that UPSERT computes from its old value, by the index of the pair."""
 
     @property
     def count(self) -> int:
@@ -183,6 +185,12 @@ def names_columns(expression: pb.Expression) -> bool:
 def reads_old(command: pb.WriteCommand) -> bool:
     """Return whether the command must read the old values of its pairs, as in ``UPDATE visits (value + 1)``."""
     return command.mode != PUT and any(map(names_columns, command.values.expressions))
+
+
+def keeps_expiry(call: Call, command: pb.WriteCommand, value: Any) -> bool:
+    """Return whether an UPSERT changes an existing pair instead of replacing it, as an increment without TTL does."""
+    is_edit = command.mode == UPSERT and type(value) is pb.Expression and names_columns(value)
+    return is_edit and not command.ttl_ms and call.dialect.writes_only_what_is_named
 
 
 def type_change_error(call: Call, run: Run, at: int, old: Any) -> Error | None:

@@ -123,7 +123,7 @@ async def _write_statement(
     size = AT_ONCE_MAX if call.work.yields else _PAGE
     if transaction.writes.is_load and not call.work.yields:  # one sorted batch needs no merge at the commit
         size = end - start
-    while run.mode != UPDATE and end - first >= _MANY:
+    while run.mode != UPDATE and end - first >= _MANY and not run.kept_expiry:
         last = min(end, first + size)
         await transaction.writing.spill_ahead(last - first, call.work)
         keys = run.keys[first:last]
@@ -151,4 +151,5 @@ async def _write_statement(
         elif run.mode == PUT and await transaction.get(namespace, key) is not None:
             raise exists(key, item)
         facts = run.facts[at] if run.facts else ""
-        transaction.put(namespace, key, run.values[at], expires_at, effect=_EFFECTS[run.mode], facts=facts)
+        ends_at = run.kept_expiry.get(at, expires_at) if run.kept_expiry else expires_at
+        transaction.put(namespace, key, run.values[at], ends_at, effect=_EFFECTS[run.mode], facts=facts)

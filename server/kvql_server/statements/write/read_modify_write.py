@@ -22,7 +22,7 @@ from kvql_server.sql import expressions
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.library.json_concatenation_guard import Glued, unglued
-from kvql_server.statements.write.put_decoding import UPDATE, Run, names_columns
+from kvql_server.statements.write.put_decoding import UPDATE, Run, keeps_expiry, names_columns
 from kvql_server.statements.write.put_values import lines_of, value_of
 from kvql_server.statements.write.wrong_names import check_pair
 from kvql_server.transaction import Transaction
@@ -36,12 +36,15 @@ async def fill_in(
     notices: list[Notice] = []
     steps = 0
     statement.facts = facts = [""] * len(statement.keys)
+    statement.kept_expiry = kept_expiry = {}
     with Unwritten(call.lane.account) as unwritten:
         for at, (key, value) in enumerate(zip(statement.keys, statement.values, strict=True)):
             if type(value) is not pb.Expression:
                 continue
             statement.values[at] = None
             entry = await transaction.get(namespace, key)
+            if entry is not None and keeps_expiry(call, call.statement.write, value):
+                kept_expiry[at] = entry.expires_at
             # an UPDATE of a missing key needs no new value: it fails later, with an error that names the key
             if entry is not None or statement.mode != UPDATE:
                 scope = Scope(namespace, fields, nullable=entry is None)

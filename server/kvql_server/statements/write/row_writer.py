@@ -215,7 +215,7 @@ class Applier:
 
     def _before_deletion(self, value_bytes: int) -> None:
         transaction = self._transaction
-        if self._record.children and self._call.dialect.acts_on_replaced_parents:
+        if self._record.children and self._call.dialect.writes_as_postgres:
             transaction.checks.watch_replacements()
         if value_bytes:
             transaction.writes.weigh_removed(transaction.storage(self._namespace), value_bytes, by_scan=True)

@@ -36,6 +36,7 @@ from kvql_server.sql.expressions.misspelt_fields import Misspelling, explicit_na
 from kvql_server.sql.expressions.misspelt_names import ANY, TRUE, Mention, Program, mentions
 from kvql_server.sql.expressions.scope import is_meant, source_of
 from kvql_server.sql.expressions.trees import Reference, Slot
+from kvql_server.statements.read.metadata_name_hints import refuse_hidden_fields
 from kvql_server.statements.read.misspellings import NamespaceSearch, has_value, refuse_unless_refuted
 from kvql_server.statements.read.planned import sources_of
 from kvql_server.transaction import Transaction
@@ -320,6 +321,7 @@ class SelectedNames:
 
     async def checked(self, pages: AsyncIterator[Any], query: pb.SelectCommand) -> AsyncIterator[Any]:
         """Yield the query's pages. If they had any rows, raise 42703 at the end for a misspelt field."""
+        await refuse_hidden_fields(self._planner.context)
         has_rows = False
         async for page in pages:
             has_rows = has_rows or len(page) > 0

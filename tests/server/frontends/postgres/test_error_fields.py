@@ -6,7 +6,6 @@ import psycopg
 import pytest
 
 from tests.server.frontends.postgres import port
-from tests.server.statements.constraints.test_wide_integers import check_repeated_writes
 
 
 @pytest.mark.long
@@ -48,7 +47,7 @@ def test_an_error_in_a_described_write_has_its_position(con, marked):
 def test_a_wide_integer_is_reported_with_its_column_and_row(ports, type, value, count, binary):
     ports["kvql"].execute(f"CREATE TABLE t (id integer, n {type})")
     ports["kvql"].execute("INSERT INTO t (id) SELECT generate_series(1, ?)", [count])
-    ports["kvql"].execute("UPDATE t SET n = ? WHERE id = ?", [value, count])
+    ports["kvql"].executescript(f"PRAGMA rules = kvql_0_10; UPDATE t SET n = {value} WHERE id = {count}")
     with pytest.raises(psycopg.errors.NumericValueOutOfRange, match='out of range in column "n"') as caught:
         ports["postgres"].execute("SELECT * FROM t", binary=binary)
     assert caught.value.diag.column_name == "n"
@@ -59,14 +58,11 @@ def test_a_wide_integer_is_reported_with_its_column_and_row(ports, type, value, 
 
 @pytest.mark.parametrize("source", ["t", "(SELECT * FROM v)", "(SELECT n FROM (SELECT * FROM t) s ORDER BY n)"])
 def test_copy_names_the_column_of_a_wide_integer(ports, source):
-    ports["kvql"].executescript("CREATE TABLE t (n int); INSERT INTO t VALUES (3000000000); CREATE VIEW v AS FROM t")
+    ports["kvql"].executescript(
+        "PRAGMA rules = kvql_0_10; CREATE TABLE t (n int); INSERT INTO t VALUES (3000000000); CREATE VIEW v AS FROM t"
+    )
     with (
         pytest.raises(psycopg.errors.NumericValueOutOfRange, match='column "n"'),
         ports["postgres"].cursor().copy(f"COPY {source} TO STDOUT") as copy,
     ):
         list(copy)
-
-
-@pytest.mark.parametrize("in_transaction", [False, True])
-def test_a_server_reports_each_wide_integer_of_a_repeated_statement(ports, in_transaction):
-    check_repeated_writes(ports["kvql"], in_transaction)

@@ -57,23 +57,10 @@ def test_a_copy_can_say_whether_to_keep_the_expiry_time(filled, con, expiry):
         ("SELECT max(length(value::text)) FROM mixed", "not its members"),
     ],
 )
-def test_only_kvqls_own_port_refuses_to_measure_a_summary(filled, con, statement, expected):
+def test_both_ports_refuse_to_measure_a_summary(filled, con, statement, expected):
     warnings.simplefilter("ignore", kvql.ResultWarning)
     with pytest.raises(kvql.ProgrammingError, match=expected):
         filled.execute(statement).fetchall()
-
-    messages = []
-
-    def note(notice):
-        messages.append(notice.message_primary)
-
-    con.add_notice_handler(note)
-    try:
-        for prepare in (False, True):
-            with con.transaction(force_rollback=True):
-                con.execute(statement, prepare=prepare)
-        assert messages == []
-        con.execute("DROP TABLE IF EXISTS absent")
-        assert len(messages) == 1  # the handler does receive other notices
-    finally:
-        con.remove_notice_handler(note)
+    for prepare in (False, True):
+        with pytest.raises(psycopg.errors.UndefinedFunction, match=expected), con.transaction():
+            con.execute(statement, prepare=prepare)

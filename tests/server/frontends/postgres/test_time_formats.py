@@ -1,5 +1,6 @@
 """``strftime`` and ``strptime`` follow the session's time zone, and a template with ``%Y`` gets a notice."""
 
+import psycopg
 import pytest
 
 
@@ -26,8 +27,5 @@ def test_results(ports, expression, expected):
 
 @pytest.mark.parametrize("call", ["to_timestamp('2012-03-04'", "to_date('2012-03-04'", "to_char(now()"])
 def test_specifiers_in_a_template(ports, call):
-    codes = []
-    ports["postgres"].add_notice_handler(handler := lambda notice: codes.append(notice.sqlstate))
-    ports["postgres"].execute(f"SELECT {call}, '%Y-%m-%d')")
-    ports["postgres"].remove_notice_handler(handler)
-    assert codes == ["01K03"]
+    with pytest.raises(psycopg.errors.InvalidParameterValue, match="specifiers such as %Y"):
+        ports["postgres"].execute(f"SELECT {call}, '%Y-%m-%d')")

@@ -13,11 +13,12 @@ from typing import Any
 from kvql.client import Client
 from kvql.errors import Error
 from kvql.files.definitions.steps import Step
-from kvql.language.dialects import KVQL, POSTGRES, Dialect
+from kvql.language.dialects import FROZEN, KVQL, POSTGRES, Dialect
 from kvql.parser import parse
 from kvql.values import Json
 
 DIALECTS = (KVQL, POSTGRES)
+WRITERS = (FROZEN, KVQL, POSTGRES)
 TABLES = [
     'CREATE TABLE "Teams" (id int PRIMARY KEY, "Title" text, "order" int)',
     """CREATE TABLE race (id int PRIMARY KEY, name text, team int, place int, laps int[], tags text[], doc jsonb,
@@ -48,7 +49,7 @@ def run(client: Client, text: str, dialect: Dialect = KVQL) -> list[tuple[Any, .
 def number(chance: random.Random, depth: int = 2) -> str:
     """Return an expression for a number from the columns of ``race``."""
     if not depth:
-        position = chance.choice(["0", "1", "2", "-1", "id", "id - 2"])
+        position = chance.choice(["1", "2", "3", "id", "id - 2", "id - 4"])
         return chance.choice(["id", "place", "3", f"laps[{position}]", f"length(tags[{position}] || name)"])
     a, b = number(chance, depth - 1), number(chance, chance.randrange(depth))
     forms = [f"{a} + {b}", f"{a} - ({b})", f"({a}) * 2", f"coalesce({a}, {b})", f"(ARRAY[{a}, {b}, 7])[1]"]
@@ -76,7 +77,7 @@ def create_views(client: Client, seed: int, count: int, step: int = 1) -> dict[s
         run(client, text, POSTGRES)
     chance, views = random.Random(seed), {}
     for at, text in enumerate([*VIEWS[::step], *[query(chance) for _ in range(count)]]):
-        for dialect in DIALECTS:
+        for dialect in WRITERS:
             name = f"v{at}_{dialect.name}"
             try:
                 run(client, f"CREATE VIEW {name} {'(first) ' * (at % 3 == 0)}AS {text}", dialect)
@@ -93,16 +94,16 @@ def create_views(client: Client, seed: int, count: int, step: int = 1) -> dict[s
 def create_table(client: Client, name: str, chance: random.Random) -> None:
     """Create a table whose parts were declared in both dialects."""
     columns = "id int PRIMARY KEY, name text, place int, laps int[], tags text[]"
-    run(client, f"CREATE TABLE {name} ({columns})", chance.choice(DIALECTS))
+    run(client, f"CREATE TABLE {name} ({columns})", chance.choice(WRITERS))
     for at in range(2):
         for text in (
             f'ALTER TABLE {name} ADD "Made {at}" bigint GENERATED ALWAYS AS ({number(chance)}) STORED',
-            f"ALTER TABLE {name} ADD first{at} int DEFAULT (ARRAY[4, 5, 6])[{chance.randrange(3)}]",
+            f"ALTER TABLE {name} ADD first{at} int DEFAULT (ARRAY[4, 5, 6])[{chance.randrange(1, 4)}]",
             f"ALTER TABLE {name} ADD CHECK ({condition(chance)} OR id % 2 = {at})",
         ):
-            run(client, text, chance.choice(DIALECTS))
+            run(client, text, chance.choice(WRITERS))
     index = f"CREATE UNIQUE INDEX {name}_lap ON {name} ((laps[{chance.randrange(1, 3)}]), place DESC) WHERE id > 1"
-    run(client, index, chance.choice(DIALECTS))
+    run(client, index, chance.choice(WRITERS))
 
 
 def inserts(name: str, ids: range) -> Iterator[str]:

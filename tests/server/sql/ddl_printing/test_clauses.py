@@ -55,8 +55,8 @@ def test_an_index_that_comes_back_includes_the_renamed_column() -> None:
         assert "INCLUDE (other)" in store("SELECT pg_get_indexdef('wide'::regclass)")[0][0]
 
 
-@pytest.mark.parametrize(("rules", "rows"), [("kvql", 1), ("postgres", 2)])
-def test_only_postgres_drops_an_index_with_an_included_column(rules: str, rows: int) -> None:
+@pytest.mark.parametrize(("rules", "rows"), [("kvql_0_10", 1), ("kvql", 2), ("postgres", 2)])
+def test_drop_column_drops_an_index_with_an_included_column(rules: str, rows: int) -> None:
     with kvql.connect(":memory:", autocommit=True) as con:
         con.executescript(
             f"""PRAGMA rules = {rules}; CREATE TABLE t (a int, b int); CREATE UNIQUE INDEX ON t (a) INCLUDE (b);

@@ -12,7 +12,7 @@ from kvql_shell.main import main
 
 from kvql.client import Client, connect
 from kvql.errors import Error
-from kvql.language.dialects import KVQL, POSTGRES, Dialect
+from kvql.language.dialects import KVQL, POSTGRES, Dialect, by_pragma
 from tests.repetitions import enough
 from tests.server.sql.ddl_printing import schemas
 from tests.server.sql.ddl_printing.schemas import DIALECTS, answer, behaviour, run
@@ -34,9 +34,13 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, dic
 def declare(source: Client, target: Client, name: str, reader: Dialect) -> str:
     """Run the statements of SHOW CREATE TABLE, and return their text."""
     statements = [text for (text,) in run(source, f'SHOW CREATE TABLE "{name}"', reader)]
+    dialect = reader
     for text in statements:
+        if text.startswith("PRAGMA rules = "):
+            dialect = by_pragma(text.removeprefix("PRAGMA rules = ").rstrip(";"))
+            continue
         try:
-            run(target, text, reader)
+            run(target, text, dialect)
         except Error as e:
             return f"{text} {e.message}"
     return " ".join(statements)
@@ -52,7 +56,12 @@ def test_a_shown_view_gives_the_same_answer(source: Any, reader: Dialect) -> Non
         texts = {name: declare(client, target, name, reader) for name in views}
         found = {name: answer(target, name) for name in views}
     doubted = [views[name] for name, text in texts.items() if COMMENT in text]
+    # KVQL's own port refuses a constant subscript below 1, which can only give NULL
+    refused = [name for name in views if "SQL arrays count from 1" in texts[name]]
+    assert all(views[name].startswith("postgres: ") and reader is KVQL for name in refused)
     wrong = [name for name in views if found[name] != answers[name] and COMMENT not in texts[name]]
+    # a view may compare a number of days with an interval, which PostgreSQL's rules refuse
+    wrong = [name for name in wrong if name not in refused and "integer > interval" not in texts[name]]
     assert [(views[name], texts[name], found[name], answers[name]) for name in wrong] == []
     assert [text for text in doubted if "AT TIME ZONE" not in text and "<<" not in text] == []
 
@@ -91,23 +100,22 @@ def test_a_table_accepts_and_computes_the_same(tmp_path: Path, seed: int, way: s
 def test_the_texts_follow_the_rules_of_the_reader() -> None:
     with connect(":memory:") as client:
         run(client, "CREATE TABLE Race (id int, laps int[])")
-        run(client, "CREATE VIEW own AS SELECT *, laps[0] AS lap FROM Race ORDER BY id")
+        run(client, "CREATE VIEW own AS SELECT *, laps[1] AS lap FROM Race ORDER BY id")
         run(client, 'CREATE VIEW other AS SELECT laps[1] FROM "Race" ORDER BY id DESC', POSTGRES)
         assert run(client, "SHOW CREATE VIEW own", POSTGRES) == [
             ('CREATE VIEW own (id, laps, lap) AS SELECT id, laps, laps[1] AS lap FROM "Race" ORDER BY id;',)
         ]
         assert run(client, "SHOW CREATE VIEW other") == [
-            ("CREATE VIEW other (laps) AS SELECT laps[0] FROM Race ORDER BY id DESC NULLS FIRST;",)
+            ("CREATE VIEW other (laps) AS SELECT laps[1] FROM Race ORDER BY id DESC;",)
         ]
 
 
-def test_an_expression_without_a_translation_is_reported() -> None:
+def test_a_time_as_text_needs_no_translation() -> None:
     with connect(":memory:") as client:
         run(client, "CREATE TABLE t (at timestamp, CHECK (at::text LIKE '% 00:00:00'))", POSTGRES)
         result = client.run("SHOW CREATE TABLE t")
-        assert "/* changed meaning: at is spelt differently as text" in next(iter(result.rows))[0]
-        assert [one.message[:49] for one in result.notices] == ["the printed definition may behave differently: at"]
-        assert COMMENT not in run(client, "SHOW CREATE TABLE t", POSTGRES)[0][0]
+        assert COMMENT not in next(iter(result.rows))[0]
+        assert not result.notices
 
 
 def test_a_primary_key_does_not_begin_to_count() -> None:

@@ -41,7 +41,7 @@ def con(tmp_path):
         ("SELECT item / 2 FROM t, unnest(ARRAY[id]) item", 3),
         ("SELECT item / 2 FROM main, unnest(ARRAY[n]) item", Decimal("3.5")),
         ("SELECT max(item + 0) / 2 FROM t, unnest(ints) item", 3),
-        ("SELECT abs(ints[0] + 0) / 2 FROM t", 3),
+        ("SELECT abs(ints[1] + 0) / 2 FROM t", 3),
         ("SELECT (id + '0') / 2 FROM t", 3),
         ("WITH RECURSIVE r (n) AS (SELECT 9 UNION ALL SELECT n / 2 FROM r WHERE n > 4) SELECT min(n) FROM r", 4),
     ],

@@ -19,7 +19,6 @@ from kvql import errors, values
 
 ANSWERS = [tuple(line.split("\t")) for line in (Path(__file__).parent / "postgres.tsv").read_text().splitlines()]
 
-DOCUMENT = """'{"a": 1, "b": [1, "two", {"k": 3}], "c": {"d": 2.5, "e": null}}'::jsonb"""
 TIME = "'2021-01-03 20:38:40.5Z'::timestamptz"
 DEVIATIONS: dict[str, tuple[str, str]] = {
     # a float prints all its digits up to 10^16, as in Python and JSON; PostgreSQL stops at 10^15
@@ -28,37 +27,13 @@ DEVIATIONS: dict[str, tuple[str, str]] = {
     "'a' LIKE 'a\\'": ("ERROR", errors.INVALID),
     # a scale cannot be negative
     "12345.678::numeric(10,-2)": ("ERROR", errors.SYNTAX),
-    # IS DISTINCT FROM binds less tightly than comparison, like IS NULL; PostgreSQL refuses the types here
-    "1 IS DISTINCT FROM 2 = TRUE": ("BOOLEAN", "true"),
-    # a boolean is printed the same everywhere
-    "concat(TRUE)": ("TEXT", "true"),
-    # an integer stays one; PostgreSQL converts it to FLOAT
-    "round(5)": ("INTEGER", "5"),
-    "floor(5)": ("INTEGER", "5"),
-    "ceil(5)": ("INTEGER", "5"),
-    # only an integer gets the type of another argument; PostgreSQL converts all to a common type
-    "greatest(1, 1.5, 1e0)": ("DECIMAL", "1.5"),
-    # PostgreSQL has no such function
-    "round(2.5e0, 1)": ("DECIMAL", "2.5"),
+    # the text of a timestamp is PostgreSQL's, but the recording has rewritten this one
+    "concat('a', TIMESTAMP '2026-01-02T03:04:05Z')": ("TEXT", "a2026-01-02 03:04:05+00"),
     # an interval does not keep days and hours apart
     "extract(hour FROM interval '36 hours')": ("DECIMAL", "12"),
     # a template needs no digit before the point
     "to_char(0.5, '.99')": ("TEXT", " .50"),
-    # JSON's null is NULL
-    f"jsonb_set({DOCUMENT}, '{{a}}', NULL)": (
-        "JSON",
-        '{"a": null, "b": [1, "two", {"k": 3}], "c": {"d": 2.5, "e": null}}',
-    ),
-    # the difference of two dates is that of two times
-    "date '2021-03-01' - date '2021-02-01'": ("INTERVAL", "28 days"),
-    # PostgreSQL rounds the days to six digits first
-    "interval '1 year' / 7": ("INTERVAL", "1 month 21 days 10 hours 17 minutes 8.571429 seconds"),
-    # a field of another type gives no rows, because documents differ
-    "(SELECT count(*) FROM jsonb_each('[1]'))": ("INTEGER", "0"),
-    # every integer has 64 bits, so a sum needs DECIMAL
-    "(SELECT sum(x) FROM unnest('{1,2,NULL,2}'::int[]) x)": ("DECIMAL", "5"),
     # both fail, with different codes
-    f"{DOCUMENT} - 0": ("ERROR", errors.UNKNOWN_FUNCTION),
     "to_timestamp('NaN'::float)": ("ERROR", errors.OVERFLOW),
     **dict.fromkeys(
         (
@@ -118,7 +93,7 @@ def answer(connection: kvql.Connection, expression: str) -> tuple[str, str]:
     except errors.Error as e:
         return "ERROR", e.sqlstate
     if isinstance(value, timedelta):  # only its text shows the months
-        return "INTERVAL", answer(connection, f"({expression})::text")[1]
+        return in_our_form("INTERVAL", answer(connection, f"({expression})::text")[1])
     return shown(value)
 
 

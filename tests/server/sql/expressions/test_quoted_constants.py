@@ -120,24 +120,22 @@ def test_a_numeric_string_beside_another_number_is_no_mistake(connection, condit
 
 
 @pytest.mark.parametrize(
-    "query",
+    ("query", "values"),
     [
-        "key FROM d WHERE qty = '10'",
-        "key FROM d WHERE '10' <> qty",
-        "key FROM d WHERE qty IN ('10.0', '4')",
-        "key FROM d WHERE zip = 89073",
-        "key FROM d WHERE zip = ANY (ARRAY[89073, 1])",
-        "key FROM d WHERE '3' = ANY (ns)",
-        "key FROM d WHERE qty > '5'",
-        "CASE qty WHEN '3' THEN 1 END FROM d",
-        "nullif(qty, '3') FROM d",
-        "count(*) FROM d x JOIN d y ON x.key = y.key AND y.qty = '7'",
+        ("key FROM d WHERE qty = '10'", ["a"]),
+        ("key FROM d WHERE '10' <> qty", ["b", "c"]),
+        ("key FROM d WHERE qty IN ('10.0', '4')", ["a"]),
+        ("key FROM d WHERE zip = 89073", ["a"]),
+        ("key FROM d WHERE zip = ANY (ARRAY[89073, 1])", ["a"]),
+        ("key FROM d WHERE '3' = ANY (ns)", ["b"]),
+        ("key FROM d WHERE qty > '5' ORDER BY key", ["a", "c"]),
+        ("CASE qty WHEN '3' THEN 1 END FROM d", [None, 1, None]),
+        ("nullif(qty, '3') FROM d", [10, None, 7]),
+        ("count(*) FROM d x JOIN d y ON x.key = y.key AND y.qty = '7'", [1]),
     ],
 )
-def test_a_numeric_string_beside_its_number_is_refused(connection, query):
-    with pytest.raises(kvql.ProgrammingError, match="numeric string with a number") as raised:
-        read(connection, f"SELECT {query}")
-    assert raised.value.sqlstate == "42883"
+def test_a_numeric_string_counts_as_its_number(connection, query, values):
+    assert read(connection, f"SELECT {query}") == (values, [])
 
 
 @pytest.mark.parametrize(
@@ -175,7 +173,7 @@ def test_a_numeric_string_beside_its_number_is_refused(connection, query):
         ("coalesce(value->'open', 'false') FROM d", [True, False, False]),
         ("CASE WHEN id = 1 THEN tags ELSE '[]' END FROM t", [["x"], []]),
         ("coalesce(phone, 'none') FROM d", ["123", "none", "none"]),
-        ("coalesce(rate, 'none') FROM t", [Decimal("1.25"), "none"]),
+        ("coalesce(rate::text, 'none') FROM t", ["1.25", "none"]),
         ("min(coalesce(seen, '1970-01-01')) FROM t", [datetime(1970, 1, 1, tzinfo=UTC)]),
         ("lag(id, 1, '0') OVER (ORDER BY id) FROM t", [0, 1]),
         ("3 / CASE WHEN id = 1 THEN 1.5 ELSE 4 END FROM t", [2, Decimal("0.75")]),
@@ -196,9 +194,25 @@ def test_a_numeric_string_beside_its_number_is_refused(connection, query):
         ("current_user = session_user AND current_schema = 'public'", [True]),
         ("current_user = (SELECT current_role) FROM d", [True] * 3),
         ("current_user FROM f WHERE key = 'a'", ["me"]),
-        ("(string_to_array(zip, '0'))[0] FROM t", ["89", ""]),
+        ("(string_to_array(zip, '0'))[1] FROM t", ["89", ""]),
         ("extract(hour FROM seen AT TIME ZONE 'Europe/Berlin') FROM t", [11, None]),
         ("extract(hour FROM local AT TIME ZONE 'UTC' AT TIME ZONE 'Europe/Berlin') FROM t", [14, None]),
+        ("key FROM d WHERE at > '2026-01-31 12:00:00'", ["b"]),
+        ("key FROM d WHERE at < '2026-01-31 12:00:00' ORDER BY key", ["a", "c"]),
+        ("key FROM d WHERE at BETWEEN '2026-01-31' AND '2026-01-31 23:59' ORDER BY key", ["a", "b"]),
+        ("key FROM d WHERE at = '2026-01-31 08:00:00'", ["a"]),
+        ("key FROM d WHERE name ~ '^\\w+$'", ["a", "b", "c"]),
+        ("regexp_replace(name, '[^[:alpha:]]', '', 'g') FROM d", ["Ann", "Zoë", ""]),
+        ("regexp_replace('Zoë', '\\W', '') FROM t", ["Zoë", "Zoë"]),
+        ("regexp_split_to_table(name, '\\W') FROM d WHERE key = 'b'", ["Zoë"]),
+        ("extract(hour FROM TIMESTAMP '2026-07-01 12:00' AT TIME ZONE 'Europe/Berlin')", [10]),
+        ("extract(hour FROM TIMESTAMP '2026-07-01 12:00Z' AT TIME ZONE 'Europe/Berlin')", [14]),
+        ("extract(hour FROM local AT TIME ZONE 'Europe/Berlin') FROM t", [10, None]),
+        ("(array_agg(id ORDER BY id))[1] FROM t", [1]),
+        ("(ARRAY[5, 6])[1]", [5]),
+        ("p[1] FROM (SELECT regexp_match(zip, '(.)(.)') AS p FROM t) s", ["8", "0"]),
+        ("'due ' || due FROM t WHERE id = 1", ["due 2026-01-05"]),
+        ("max(at::date)::text FROM d", ["2026-01-31"]),
     ],
 )
 def test_values(connection, query, values):
@@ -206,63 +220,24 @@ def test_values(connection, query, values):
 
 
 @pytest.mark.parametrize(
-    ("query", "values", "words"),
+    ("query", "words"),
     [
-        ("key FROM d WHERE open = 'yes'", [], "use true"),
-        ("key FROM d WHERE open IS NOT DISTINCT FROM 0", [], "use false"),
-        ("coalesce(qty, '0') FROM d", [10, 3, 7], "use 0"),
-        ("greatest(qty, '0') FROM d", ["0"] * 3, "use 0"),
-        ("key FROM d WHERE at > '2026-01-31 12:00:00'", ["a", "b"], "use TIMESTAMP '2026-01-31 12:00:00'"),
-        ("key FROM d WHERE at < '2026-01-31 12:00:00'", ["c"], "TIMESTAMP"),
-        ("key FROM d WHERE at BETWEEN '2026-01-31' AND '2026-01-31 23:59'", [], "TIMESTAMP"),
-        ("key FROM d WHERE at = '2026-01-31 08:00:00'", [], "TIMESTAMP"),
-        ("key FROM d WHERE name ~ '^\\w+$'", ["a", "c"], "\\pL"),
-        ("regexp_replace(name, '[^[:alpha:]]', '', 'g') FROM d", ["Ann", "Zo", ""], "\\pL"),
-        ("regexp_replace('Zoë', '\\W', '') FROM t", ["Zo", "Zo"], "\\pL"),
-        ("regexp_split_to_table(name, '\\W') FROM d WHERE key = 'b'", ["Zo", ""], "\\pL"),
-        ("extract(hour FROM TIMESTAMP '2026-07-01 12:00' AT TIME ZONE 'Europe/Berlin')", [14], "offset"),
-        ("extract(hour FROM local AT TIME ZONE 'Europe/Berlin') FROM t", [14, None], "offset"),
-        ("(array_agg(id ORDER BY id))[1] FROM t", [2], "[0]"),
-        ("(ARRAY[5, 6])[1]", [6], "[0]"),
-        ("p[1] FROM (SELECT regexp_match(zip, '(.)(.)') AS p FROM t) s", ["9", "1"], "[0]"),
-        ("'due ' || due FROM t WHERE id = 1", ["due 2026-01-05T00:00:00Z"], "to_char"),
-        ("max(at::date)::text FROM d", ["2026-01-31T00:00:00Z"], "to_char"),
+        ("key FROM d WHERE open = 'yes'", "use true"),
+        ("key FROM d WHERE open IS NOT DISTINCT FROM 0", "use false"),
+        ("greatest(qty, '0') FROM d", "use 0"),
     ],
 )
-def test_kept_results_have_a_notice(connection, query, values, words):
-    found, [notice] = read(connection, f"SELECT {query}")
-    assert found == values
-    assert words in notice.hint
+def test_a_constant_of_another_type_is_refused(connection, query, words):
+    with pytest.raises(kvql.ProgrammingError) as raised:
+        read(connection, f"SELECT {query}")
+    assert words in raised.value.hint
 
 
 @pytest.mark.parametrize(
     ("statement", "sqlstate"),
     [
-        ("DELETE FROM d WHERE qty <> '10'", "42883"),
-        ("DELETE FROM d WHERE zip NOT IN (89073, 1)", "42883"),
-        ("DELETE FROM d WHERE qty <> ALL (ARRAY['10'])", "42883"),
         ("DELETE FROM d WHERE NOT (open = 1 AND g = 1)", "42883"),
-        ("DELETE FROM d WHERE (qty = '10') IS NOT TRUE", "42883"),
-        ("DELETE FROM d WHERE (qty = '10') = FALSE", "42883"),
         ("UPDATE d SET g = 2 WHERE open IS DISTINCT FROM 'true'", "42883"),
-        ("UPDATE d SET g = CASE WHEN qty <> '10' THEN 0 ELSE g END", "42883"),
-        ("DELETE FROM d WHERE key NOT IN (SELECT key FROM d WHERE qty = '10')", "42883"),
-        ("DELETE FROM t WHERE NOT EXISTS (SELECT 1 FROM d WHERE d.g = t.id AND d.qty = '10')", "42883"),
-        ("DELETE FROM t WHERE (SELECT count(*) FROM d WHERE d.qty = '10') = 0", "42883"),
-        ("DELETE FROM d WHERE CASE WHEN qty = '10' THEN FALSE ELSE TRUE END", "42883"),
-        ("DELETE FROM d WHERE nullif(qty, '10') IS NOT NULL", "42883"),
-        ("DELETE FROM d WHERE key IN (SELECT key FROM d EXCEPT SELECT key FROM d WHERE qty = '10')", "42883"),
-        ("DELETE FROM t USING d x LEFT JOIN d y ON y.key = x.key AND y.qty = '10' WHERE y.key IS NULL", "42883"),
-        ("DELETE FROM t USING d WHERE d.g = t.id AND d.qty <> '10'", "42883"),
-        ("INSERT INTO d VALUES ('a', 1) ON CONFLICT DO UPDATE SET value = 1 WHERE d.qty <> '10'", "42883"),
-        ("UPDATE d SET qty = 10 WHERE qty = '10'", "42883"),
-        ("DELETE FROM d WHERE NOT qty <> '10'", "42883"),
-        ("DELETE FROM d WHERE key IN (SELECT key FROM d WHERE qty = '10')", "42883"),
-        ("UPDATE d SET qty = nullif(qty, '10')", "42883"),
-        ("DELETE FROM d WHERE at > '2026-01-31 12:00:00'", "42883"),
-        ("DELETE FROM d WHERE NOT at < '2026-01-31 12:00:00'", "42883"),
-        ("DELETE FROM d WHERE at NOT BETWEEN '2026-01-30 00:00' AND '2026-01-31 12:00'", "42883"),
-        ("DELETE FROM d WHERE at <> '2026-01-31 08:00:00'", "42883"),
         ("""UPDATE d SET value = '{"name": "Bo"}' WHERE key = 'b'""", "22P02"),
         ("UPDATE d SET tags = '{a,b}' WHERE key = 'a'", "22P02"),
         ("UPDATE d SET o.p = CASE WHEN g = 1 THEN '[2]' END WHERE key = 'a'", "22P02"),
@@ -282,36 +257,54 @@ def test_a_write_that_would_destroy_data_fails(connection, statement, sqlstate):
 
 
 @pytest.mark.parametrize(
-    ("statement", "count", "has_notice"),
+    ("statement", "count"),
     [
-        ("DELETE FROM d WHERE qty <> '11'", 3, False),
-        ("DELETE FROM d WHERE qty <> '10'::text", 3, False),
-        ("DELETE FROM d WHERE at < '2026-01-31 12:00:00'", 1, True),
-        ("DELETE FROM d WHERE at > '2026-01-31 12:00:00' AND name <> 'Ann'", 1, True),
-        ("UPDATE d SET o = coalesce(o, '{}')", 3, False),
-        ("UPDATE d SET name = '[1]'", 3, False),
-        ("UPDATE d SET tags = '[1]'::text", 3, False),
-        ("UPDATE t SET tags = '[1]'", 2, False),
-        ("UPDATE d SET value = jsonb_set(value, '{name}', to_jsonb(name || '!'))", 3, False),
-        ("UPDATE f SET array[0] = array[1] WHERE key = 'a'", 1, False),
+        ("DELETE FROM d WHERE qty <> '11'", 3),
+        ("DELETE FROM d WHERE qty <> '10'::text", 3),
+        ("DELETE FROM d WHERE qty <> '10'", 2),
+        ("DELETE FROM d WHERE zip NOT IN (89073, 1)", 2),
+        ("DELETE FROM d WHERE qty <> ALL (ARRAY['10'])", 2),
+        ("DELETE FROM d WHERE (qty = '10') IS NOT TRUE", 2),
+        ("DELETE FROM d WHERE (qty = '10') = FALSE", 2),
+        ("DELETE FROM d WHERE key NOT IN (SELECT key FROM d WHERE qty = '10')", 2),
+        ("DELETE FROM t WHERE NOT EXISTS (SELECT 1 FROM d WHERE d.g = t.id AND d.qty = '10')", 1),
+        ("DELETE FROM t WHERE (SELECT count(*) FROM d WHERE d.qty = '10') = 0", 0),
+        ("DELETE FROM d WHERE CASE WHEN qty = '10' THEN FALSE ELSE TRUE END", 2),
+        ("DELETE FROM d WHERE nullif(qty, '10') IS NOT NULL", 2),
+        ("DELETE FROM d WHERE key IN (SELECT key FROM d EXCEPT SELECT key FROM d WHERE qty = '10')", 2),
+        ("DELETE FROM t USING d WHERE d.g = t.id AND d.qty <> '10'", 1),
+        ("UPDATE d SET qty = 10 WHERE qty = '10'", 1),
+        ("DELETE FROM d WHERE NOT qty <> '10'", 1),
+        ("DELETE FROM d WHERE key IN (SELECT key FROM d WHERE qty = '10')", 1),
+        ("DELETE FROM d WHERE at < '2026-01-31 12:00:00'", 2),
+        ("DELETE FROM d WHERE at > '2026-01-31 12:00:00'", 1),
+        ("DELETE FROM d WHERE NOT at < '2026-01-31 12:00:00'", 1),
+        ("DELETE FROM d WHERE at NOT BETWEEN '2026-01-30 00:00' AND '2026-01-31 12:00'", 1),
+        ("DELETE FROM d WHERE at <> '2026-01-31 08:00:00'", 2),
+        ("UPDATE d SET o = coalesce(o, '{}')", 3),
+        ("UPDATE d SET name = '[1]'", 3),
+        ("UPDATE d SET tags = '[1]'::text", 3),
+        ("UPDATE t SET tags = '[1]'", 2),
+        ("UPDATE d SET value = jsonb_set(value, '{name}', to_jsonb(name || '!'))", 3),
+        ("UPDATE f SET array[0] = array[1] WHERE key = 'a'", 1),
     ],
 )
-def test_other_writes_go_on(connection, statement, count, has_notice):
+def test_other_writes_go_on(connection, statement, count):
     connection.execute("BEGIN")
     try:
         cursor = connection.execute(statement)
-        assert (cursor.rowcount, bool(cursor.notices)) == (count, has_notice)
+        assert (cursor.rowcount, cursor.notices) == (count, [])
     finally:
         connection.execute("ROLLBACK")
 
 
-def test_restore_fails_for_a_doubtful_negation():
+def test_restore_compares_a_numeric_string_as_its_number():
     with kvql.connect(":memory:", autocommit=True) as connection:
         connection.executescript(SETUP)
         [(revision,)] = connection.execute("SELECT max(key.revision) FROM d").fetchall()
         connection.execute("UPDATE d SET g = 2")
-        with pytest.raises(kvql.Error, match="the number 10"):
-            connection.execute("RESTORE FROM d WHERE qty <> '10' AS OF REVISION ?", [revision])
+        connection.execute("RESTORE FROM d WHERE qty <> '10' AS OF REVISION ?", [revision])
+        assert connection.execute("SELECT g FROM d").fetchall() == [(2,), (1,), (1,)]
 
 
 def test_watch_reads_quoted_json_and_the_user():

@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 from kvql_server.sql.operators import mixed_keys
-from kvql_server.sql.vectors.notice_sample_rows import ComparisonWitness
 from kvql_server.statements.prepared import policy
 
 import kvql
@@ -56,27 +55,12 @@ REFUSED = {
         "MERGE INTO main m USING (VALUES ('a')) s (k) ON m.key = s.k WHEN MATCHED THEN UPDATE SET ctiy = 'Ulm'",
     ],
     "42883": [
-        "SELECT key FROM main WHERE qty = 10",
-        "SELECT key FROM main WHERE qty > 5",
-        "SELECT key FROM main WHERE qty BETWEEN 5 AND 20",
-        "SELECT key FROM main WHERE NOT (qty < 5)",
-        "SELECT key FROM main WHERE cost = 9.9",
         "SELECT key FROM main WHERE qty > n",
-        "PURGE FROM main WHERE qty > 5",
-        "DELETE FROM orders o WHERE NOT EXISTS (SELECT 1 FROM users u WHERE u.key = o.buyer)",
         "DELETE FROM orders o WHERE NOT EXISTS (SELECT 1 FROM users u WHERE u.code = o.buyer AND u.key = '2')",
-        "DELETE FROM users u WHERE NOT EXISTS (SELECT 1 FROM orders o WHERE o.buyer = u.key)",
-        "DELETE FROM orders WHERE buyer NOT IN (SELECT key FROM users)",
-        "DELETE FROM orders WHERE buyer NOT IN (SELECT key FROM t)",
-        "DELETE FROM users WHERE key NOT IN (SELECT buyer FROM orders)",
-        "SELECT key FROM users WHERE key IN (SELECT buyer FROM orders)",
-        "SELECT o.key FROM orders o JOIN t ON t.key = o.buyer",
         "SELECT o.key FROM orders o LEFT JOIN users u ON u.code = o.buyer WHERE o.key = 'o2'",
         "SELECT buyer FROM orders EXCEPT SELECT code FROM users",
         "SELECT id FROM t WHERE code = 1",
         "SELECT id FROM t WHERE code > id",
-        "SELECT id FROM t WHERE id IN (SELECT key FROM users)",
-        "DELETE FROM t WHERE key <> 2",
         "DELETE FROM main WHERE tags <> 'admin'",
         "DELETE FROM main WHERE 'admin' NOT IN (tags)",
         'SELECT key FROM main WHERE city IN (["Oslo", "Rome"])',
@@ -86,10 +70,28 @@ REFUSED = {
         "SELECT key FROM shop WHERE value::text LIKE '%a%'",
         "DELETE FROM shop WHERE email IS NULL",
     ],
-    "42702": ["SELECT id FROM t JOIN t AS u USING (id), t AS w"],
+    "42702": [
+        "SELECT id FROM t JOIN t AS u USING (id), t AS w",
+        "SELECT n AS city FROM main WHERE city = 3",
+        "DELETE FROM main WHERE key IN (SELECT key FROM (SELECT key, n AS city FROM main WHERE city = 3) s)",
+    ],
     "22023": ["SELECT to_char(now(), '%Y')", "SELECT format('{}', 1)", "SELECT tags[1:] FROM main"],
 }
 RIGHT: dict[str, list[Any]] = {
+    "SELECT key FROM main WHERE qty = 10 ORDER BY key": ["a", "c"],
+    "SELECT key FROM main WHERE qty > 5 ORDER BY key": ["a", "c"],
+    "SELECT key FROM main WHERE qty BETWEEN 5 AND 20 ORDER BY key": ["a", "c"],
+    "SELECT key FROM main WHERE NOT (qty < 5) ORDER BY key": ["a", "c"],
+    "SELECT key FROM main WHERE cost = 9.9": ["b"],
+    "SELECT key FROM orders o WHERE NOT EXISTS (SELECT 1 FROM users u WHERE u.key = o.buyer)": ["o3"],
+    "DELETE FROM users u WHERE NOT EXISTS (SELECT 1 FROM orders o WHERE o.buyer = u.key) RETURNING key": [],
+    "SELECT key FROM orders WHERE buyer NOT IN (SELECT key FROM users)": ["o3"],
+    "SELECT key FROM orders WHERE buyer NOT IN (SELECT key FROM t)": ["o3"],
+    "DELETE FROM users WHERE key NOT IN (SELECT buyer FROM orders) RETURNING key": [],
+    "SELECT key FROM users WHERE key IN (SELECT buyer FROM orders) ORDER BY key": ["1", "2"],
+    "SELECT o.key FROM orders o JOIN t ON t.key = o.buyer ORDER BY 1": ["o1", "o2"],
+    "SELECT id FROM t WHERE id IN (SELECT key FROM users) ORDER BY id": [1, 2],
+    "SELECT id FROM t WHERE key <> 2": [1],
     "SELECT count(*) FROM main WHERE value['cty'] IS NULL": [3],
     "SELECT key FROM main WHERE line2 = 'y' OR legacy IS NOT NULL": [],
     "SELECT tag FROM main WHERE key = 'a'": [None],
@@ -109,7 +111,7 @@ RIGHT: dict[str, list[Any]] = {
     "SELECT key FROM main WHERE qty <> 10 AND city = 'Rome'": ["b"],
     "SELECT key FROM main WHERE qty = 10 OR qty = '10' ORDER BY key": ["a", "c"],
     "SELECT key FROM main WHERE qty IN (10, '10') ORDER BY key": ["a", "c"],
-    "SELECT key FROM main WHERE qty > 5::integer": ["a"],
+    "SELECT key FROM main WHERE qty > 5::integer ORDER BY key": ["a", "c"],
     "SELECT key FROM main WHERE qty = '10'::text": ["c"],
     "SELECT key FROM main WHERE TRY_CAST(qty AS numeric) > 5 ORDER BY key": ["a", "c"],
     "SELECT count(*) FROM orders o JOIN users u ON u.key = o.far": [0],
@@ -173,8 +175,7 @@ def test_every_path_refuses_the_same_statements(con: kvql.Connection, path: str)
     ("statement", "harmless", "refused"),
     [
         ("SELECT ctiy FROM main WHERE key = ?", "c", "a"),
-        ("SELECT key FROM main WHERE qty = ?", 11, 10),
-        ("SELECT key FROM main WHERE qty > ?", 11, 5),
+        ("SELECT key FROM main WHERE key = ? AND qty > n", "a", "c"),
         ("DELETE FROM main WHERE tags = ?", "none", "admin"),
         ("UPDATE main SET n = 3 WHERE key = ? AND ctiy IS NULL", "c", "a"),
         ("UPDATE main SET ctiy = 3 WHERE key = ?", "none", "a"),
@@ -197,7 +198,13 @@ def test_an_indexed_field_always_exists(con: kvql.Connection) -> None:
 
 @pytest.mark.parametrize(
     "condition",
-    ["j.n = 5 AND id = 2", "j.n > 1", "j.cty IS NOT NULL OR id = 2", "code = 1 OR id = 2", "j.list = 'x' OR id = 2"],
+    [
+        "j.n = 5 AND id = 2",
+        "j.n >= id * 2 AND id = 2",
+        "j.cty IS NOT NULL OR id = 2",
+        "code = 1 OR id = 2",
+        "j.list = 'x' OR id = 2",
+    ],
 )
 def test_a_stored_definition_is_never_refused(con: kvql.Connection, condition: str) -> None:
     con.execute(f"CREATE VIEW v AS SELECT id, j FROM t WHERE {condition}")
@@ -216,13 +223,13 @@ def test_a_check_option_is_never_refused(con: kvql.Connection) -> None:
 
 
 def test_a_write_in_with_is_checked(con: kvql.Connection) -> None:
-    statement = "WITH gone AS (DELETE FROM main WHERE qty > 5 RETURNING key) DELETE FROM users WHERE key = 'none'"
+    statement = "WITH gone AS (DELETE FROM main WHERE qty > n RETURNING key) DELETE FROM users WHERE key = 'none'"
     assert outcome(con, statement) == "42883"
 
 
 def test_a_condition_on_a_view_is_checked(con: kvql.Connection) -> None:
     con.execute("CREATE VIEW v AS SELECT id, code, j FROM t")
-    assert outcome(con, "SELECT id FROM v WHERE j.n = 5") == "42883"
+    assert outcome(con, "SELECT id FROM v WHERE j.n > id") == "42883"
     assert outcome(con, "SELECT id FROM v WHERE code = 1") == "42883"
     assert outcome(con, "SELECT j.cty FROM v") == "42703"
 
@@ -256,37 +263,23 @@ def test_an_index_leaves_the_decision_to_the_whole_condition(con: kvql.Connectio
         "SELECT key FROM big WHERE (p = 7 AND city = 'x') OR key = 'k8' ORDER BY key": ["k7", "k8"],
         "SELECT key FROM big WHERE city = 'x' AND p IN (SELECT n FROM few)": ["k7"],
         "SELECT b.key FROM few f JOIN big b ON b.p = f.n WHERE b.city = 'x'": ["k7"],
-        "SELECT key FROM big WHERE p = 7": "42883",
-        "SELECT key FROM big WHERE p = 7 AND city = 'y'": "42883",
-        "SELECT key FROM big WHERE p = 7 OR key = 'k8'": "42883",
+        "SELECT key FROM big WHERE p = 7 ORDER BY key": ["k7", "other:1"],
+        "SELECT key FROM big WHERE p = 7 AND city = 'y'": ["other:1"],
+        "SELECT key FROM big WHERE p = 7 OR key = 'k8' ORDER BY key": ["k7", "k8", "other:1"],
         "SELECT key FROM big WHERE p IN (SELECT n FROM few)": "42883",
         "SELECT b.key FROM few f JOIN big b ON b.p = f.n": "42883",
     }
     assert {statement: repeated(con, statement) for statement in expected} == expected
 
 
-def test_a_vectorized_scan_only_rechecks_rows_near_a_constant(
-    con: kvql.Connection, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_vectorized_scan_compares_numeric_strings_exactly(con: kvql.Connection) -> None:
     con.execute("""INSERT INTO big SELECT 'n' || i, {"z": (i)} FROM generate_series(1, 300) i""")
     con.execute("""INSERT INTO big SELECT 's' || i, {"z": (i || '.10')} FROM generate_series(1, 300) i""")
     con.execute("""INSERT INTO big VALUES ('d', {"z": 1000.3})""")
-    original = ComparisonWitness.rows
-    rechecked: list[int] = []
-
-    async def rows(*arguments: Any) -> list[int]:
-        found = await original(*arguments)
-        rechecked.extend(found)
-        return found
-
-    monkeypatch.setattr(ComparisonWitness, "rows", rows)
+    counts = {"z = 5": 1, "z IN (5, 6)": 2, "z <> 5": 600, "z = '5.10'": 1, "z = 5.1": 1, "z = '1000.30'": 1}
     with columns.forced(columns.SMALL):
-        for condition, count in {"z = 5": 1, "z IN (5, 6)": 2, "z <> 5": 600, "z = '5.10'": 1}.items():
-            assert outcome(con, f"SELECT count(*) FROM big WHERE {condition}") == [count]
-        assert not rechecked
-        for condition in ("z = 5.1", "z IN (2, 299.1, 400)", "z = '5'", "z = '1000.30'"):
-            assert outcome(con, f"SELECT count(*) FROM big WHERE {condition}") == "42883", condition
-        assert len(rechecked) == 4
+        for condition, count in counts.items():
+            assert outcome(con, f"SELECT count(*) FROM big WHERE {condition}") == [count], condition
 
 
 @pytest.mark.parametrize(("string", "expected"), [("7", [2]), ("500001", "42883"), ("520000", "42883")])

@@ -1,4 +1,4 @@
-"""A numeric string that would miss its number is refused on every path."""
+"""On every path, a stored numeric string counts as its number beside a constant, and is refused beside a field."""
 
 from contextlib import nullcontext
 
@@ -13,15 +13,15 @@ pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 
 COMPARISON = [(Reason.STRING_COMPARED_WITH_NUMBER, errors.UNKNOWN_FUNCTION)]
 CASES = {
-    "SELECT key FROM c WHERE zip = 75": COMPARISON,
-    "SELECT key FROM c WHERE name = 'n75' AND zip = 75": COMPARISON,
-    "SELECT key FROM c WHERE zip IN (75, 76) OR name = 'x'": COMPARISON,
-    "SELECT count(*) FROM c WHERE zip <> 75": COMPARISON,
-    "SELECT key FROM c WHERE zip = ANY (ARRAY[75, 76])": COMPARISON,
-    "SELECT key FROM c WHERE 75 = ANY (zips)": COMPARISON,
+    "SELECT key FROM c WHERE zip = 75": [],
+    "SELECT key FROM c WHERE name = 'n75' AND zip = 75": [],
+    "SELECT key FROM c WHERE zip IN (75, 76) OR name = 'x'": [],
+    "SELECT count(*) FROM c WHERE zip <> 75": [],
+    "SELECT key FROM c WHERE zip = ANY (ARRAY[75, 76])": [],
+    "SELECT key FROM c WHERE 75 = ANY (zips)": [],
     "SELECT key FROM c WHERE zip = n": COMPARISON,
-    "SELECT CASE zip WHEN 75 THEN 1 END FROM c": COMPARISON,
-    "SELECT key FROM o WHERE zip = '75.0'": COMPARISON,
+    "SELECT CASE zip WHEN 75 THEN 1 END FROM c": [],
+    "SELECT key FROM o WHERE zip = '75.0'": [],
     "SELECT key FROM o WHERE zip = '999'": [],
     "SELECT key FROM c WHERE zip = 999": [],
     "SELECT count(*) FROM o JOIN c ON c.zip = o.qty": [],
@@ -38,10 +38,10 @@ CASES = {
     "SELECT zip FROM o EXCEPT SELECT zip FROM c": COMPARISON,
     "SELECT zip FROM c INTERSECT SELECT id FROM typed": COMPARISON,
     "SELECT zip FROM o UNION SELECT zip FROM c": [],
-    "SELECT key FROM c WHERE zip = 70 + 5": COMPARISON,
+    "SELECT key FROM c WHERE zip = 70 + 5": [],
     "SELECT id FROM typed JOIN (SELECT zip AS z FROM c) s ON z = id": COMPARISON,
     "SELECT z FROM (SELECT zip AS z FROM c) s WHERE z IN (SELECT id FROM typed)": COMPARISON,
-    "DELETE FROM c WHERE zip = 75": COMPARISON,
+    "DELETE FROM c WHERE zip = n": COMPARISON,
     "SELECT zip FROM o UNION ALL SELECT zip FROM c": [],
     "SELECT key FROM c WHERE zip = '75.0'": [],
     "SELECT key FROM c WHERE name = 75": [],
@@ -106,18 +106,21 @@ def test_every_path_gives_the_same_notice(con, path):
 
 def test_a_prepared_lookup_follows_the_data(con):
     con.execute("CREATE INDEX ON o (zip)")
-    query = "SELECT qty / ? FROM o WHERE zip = ?"
-    assert [reasons(con, query, 2, code) for code in (69, 70, 71)] == [[], [], []]
+
+    def found(code):
+        return [key for (key,) in con.execute("SELECT key FROM o WHERE zip = ?", [code])]
+
+    assert [found(code) for code in range(60, 72)] == [[f"k{code}"] for code in range(60, 72)]
     con.execute("""INSERT INTO o VALUES ('new', {"zip": "71.0"})""")
-    assert reasons(con, query, 2, 71) == COMPARISON
+    assert sorted(found(71)) == ["k71", "new"]
     con.execute("DELETE FROM o WHERE key = 'new'")
-    assert reasons(con, query, 2, 71) == []
+    assert found(71) == ["k71"]
 
 
 def test_many_writes_stop_at_the_one_that_is_refused(con):
-    con.execute("UPDATE c SET zip = '5' WHERE key = 'k85'")
-    with pytest.raises(kvql.ProgrammingError, match="not equal to the number 5"):
-        con.executemany("UPDATE c SET n = 0 WHERE key = ? AND zip <> 5", [(f"k{n}",) for n in range(71, 90)])
+    con.execute("UPDATE c SET zip = 'x' WHERE n < 85")
+    with pytest.raises(kvql.ProgrammingError, match="numeric string with a number"):
+        con.executemany("UPDATE c SET n = 0 WHERE key = ? AND zip <> n", [(f"k{n}",) for n in range(71, 90)])
     assert con.execute("SELECT n FROM c WHERE key = 'k85'").fetchall() == [(85,)]
 
 
@@ -135,10 +138,8 @@ def test_following_a_hint_removes_the_notice(con, template, written, results):
         assert (cursor.fetchall(), cursor.notices) == ([(result,)], [])
 
 
-def test_an_ordering_says_how_to_compare_numeric_strings(con):
-    as_number = hint_of(con, "SELECT count(*) FROM c WHERE zip > 80").split("; ")[0].partition("use ")[2]
-    cursor = con.execute(f"SELECT count(*) FROM c WHERE {as_number} > 80")
-    assert (cursor.fetchall(), cursor.notices) == ([(9,)], [])
+def test_an_ordering_compares_numeric_strings_as_numbers(con):
+    assert con.execute("SELECT count(*) FROM c WHERE zip > 80").fetchall() == [(9,)]
 
 
 @pytest.mark.parametrize("rows", ["key = 'k75'", "n >= 70"])

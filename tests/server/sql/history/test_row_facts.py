@@ -95,7 +95,7 @@ def store(shared):
         ('tags = ["y"] || tags', "~.tags"),
         ("tags[0] = 'y'", "~.tags"),
         ("t = 'y' FOR t IN tags END", "~.tags"),
-        ("p = jsonb_set(p, '{q}', to_jsonb((p ->> 'q')::int + 1))", "+.p.q ?.p.q.%cint8"),
+        ("p = jsonb_set(p, '{q}', to_jsonb((p ->> 'q')::int + 1))", "+.p.q ?.p.q.%cint4"),
         ('value = json_patch(value, {"p": {"q": 2}, "a.b": 1})', "=.a%2Eb =.p.q"),
         ('value = json_patch(value, {"p": {"q": (p.q + 1)}})', "+.p.q"),
         ('value = value || {"m": 3}', "=.m"),

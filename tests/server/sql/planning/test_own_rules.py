@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from decimal import Decimal
-
 import pytest
 from kvql_server.sql.expressions.library.pattern_rules import POSTGRES, for_operator
 
@@ -32,8 +30,8 @@ def test_a_view_with_a_sequence_can_be_read_without_that_column(con, call):
 def test_decimals_can_meet_floats_that_are_not_finite(con):
     decimals = "SELECT * FROM (VALUES (0.1), (1.5), (NULL)) AS d"
     floats = "SELECT x::float FROM (VALUES ('NaN'), ('Infinity'), ('-Infinity'), ('0.1'), (NULL)) AS f (x)"
-    assert con.execute(f"{decimals} EXCEPT {floats}").fetchall() == [(Decimal("1.5"),)]
-    assert con.execute(f"{decimals} INTERSECT {floats}").fetchall() == [(Decimal("0.1"),), (None,)]
+    assert con.execute(f"{decimals} EXCEPT {floats}").fetchall() == [(1.5,)]
+    assert con.execute(f"{decimals} INTERSECT {floats}").fetchall() == [(0.1,), (None,)]
 
 
 def test_letters_stay_in_a_template_for_numbers(con):
@@ -76,12 +74,17 @@ def test_a_float_finds_an_item_and_a_cast_constant_stays_exact(con, index):
     expected = {
         "f = ANY (ARRAY(SELECT min(d) FROM t))": [(1,)],
         "id = 1 AND f = ANY (ARRAY[f])": [(1,)],
-        # stored indexes and CHECKs rely on these
+        "f <= 0.1::numeric": [(1,)],
+    }
+    assert {one: con.execute(f"SELECT id FROM t WHERE {one}").fetchall() for one in expected} == expected
+    # the indexes and CHECKs of earlier releases rely on these
+    frozen = {
         "f <= 0.1::numeric": [],
         "d BETWEEN 0.10000000000000000001 AND 1::float": [(2,)],
         "id = 1 AND d * '1e400'::numeric > 1::float": [(1,)],
     }
-    assert {one: con.execute(f"SELECT id FROM t WHERE {one}").fetchall() for one in expected} == expected
+    query = "PRAGMA rules = kvql_0_10; SELECT id FROM t WHERE "
+    assert {one: con.executescript(query + one).fetchall() for one in frozen} == frozen
 
 
 def test_an_infinite_time_in_an_array_is_compared_as_a_time(con):
@@ -89,7 +92,7 @@ def test_an_infinite_time_in_an_array_is_compared_as_a_time(con):
         CREATE TABLE t (id int PRIMARY KEY, at timestamp, never timestamp, ends timestamp[]);
         INSERT INTO t VALUES (1, '2024-01-01', 'infinity', '{infinity,-infinity}');
     """)
-    tests = "at = ANY (ARRAY(SELECT never FROM t)), never = ANY (ends), at < ALL (ends), at > ends[1]"
+    tests = "at = ANY (ARRAY(SELECT never FROM t)), never = ANY (ends), at < ALL (ends), at > ends[2]"
     assert con.execute(f"SELECT {tests} FROM t").fetchall() == [(False, True, False, True)]
     assert con.execute("SELECT min(at) < ALL (array_agg(never)) FROM t").fetchall() == [(True,)]
 
@@ -118,16 +121,17 @@ def test_joins_and_in_compare_an_unnested_item_as_equality_does(con, column, ite
     assert [one for one in sources if con.execute(f"SELECT count(*) FROM {one}").fetchall() != [(1,)]] == []
 
 
-def test_a_time_in_an_array_is_a_text_beside_the_start_of_a_date(con):
+def test_a_date_in_an_array_is_compared_with_a_string_as_a_date(con):
     con.executescript("""
         CREATE TABLE t (id int PRIMARY KEY, days date[]);
         INSERT INTO t VALUES (1, '{2023-05-01}'), (2, '{2024-05-01}'), (3, '{infinity}');
     """)
-    for condition in ("days[0] >= ?", "? <= ANY (days)"):
+    for condition in ("days[1] >= ?", "? <= ANY (days)"):
         query = f"SELECT id FROM t WHERE {condition} ORDER BY id"
-        for start in ["2024-01-01"] * 3 + ["2024-01"] * 3 + ["2024-01-01"]:  # a repeated statement is prepared
-            assert con.execute(query, [start]).fetchall() == [(2,), (3,)]
-        assert con.execute(query.replace("?", "'2024'")).fetchall() == [(2,), (3,)]
+        for _ in range(6):  # a repeated statement is prepared
+            assert con.execute(query, ["2024-01-01"]).fetchall() == [(2,), (3,)]
+        with pytest.raises(kvql.DataError):
+            con.execute(query, ["2024-01"]).fetchall()
 
 
 @pytest.mark.parametrize("column", ["float[]", "json"])

@@ -42,6 +42,8 @@ def tree_of(root: Node, query: expressions.Query, most: int, *, with_values: boo
     def with_depth(node: Node, parts: list[tuple[Any, int]]) -> tuple[Any, int]:
         if node.op == pb.OP_CONSTANT:
             return (_constant(node, query, most) if with_values else MASK), 0
+        if node.written is not node:
+            return parts[0]
         operands = [tree for tree, _ in parts]
         tree = _of_node(node, operands, query, most, with_values=with_values)
         depth = max([depth for _, depth in parts], default=0)

@@ -151,9 +151,11 @@ def storer(column: str, name: str, arguments: tuple[int, ...] = (), rules: Rules
     if sql.name in _JSON:
         cast = partial(_json_member, casts.json_value if rules.dialect.has_json_scalars else cast)
     as_it_is = unconverted_type(name, arguments, rules)
+    record = types.of(sql, rules)
+    fitting = (isinstance(record, Signed) and record.limits) or range(0)
 
     def stored(value: Any) -> Any:
-        if type(value) is as_it_is:
+        if type(value) is as_it_is or (type(value) is int and value in fitting):
             return value
         found = type_of(value)
         is_bit = {found, target} == {Type.BOOLEAN, Type.INTEGER} and value in (0, 1) and rules.dialect.assigns_bits
@@ -172,6 +174,8 @@ def storer(column: str, name: str, arguments: tuple[int, ...] = (), rules: Rules
         except errors.Error as e:
             e.about(postgres_message=common_errors.postgres_message(e))
             e.message = f"column {column}: {e.message}"
+            if e.sqlstate == errors.OVERFLOW and sql.name in ("int2", "int4"):
+                e.hint = e.hint or "for larger numbers, change the column's type with ALTER TABLE … TYPE bigint"
             e.about(detail=e.message)  # PostgreSQL's message doesn't name the column
             raise
 
@@ -201,7 +205,7 @@ def _taken(sql: SqlType, rules: Rules) -> frozenset[Type]:
 def _fitted(value: Any, name: str, length: int, rules: Rules) -> Any:
     if type(value) is not str:
         return value and arrays.array_of_values([_fitted(i, name, length, rules) for i in arrays.items_of(value) or ()])
-    if len(value.rstrip(" ") if rules.dialect.trims_excess_spaces else value) > length:
+    if len(value.rstrip(" ")) > length:
         title = named(name).title if rules.dialect.prints_standard_sql else name
         message = f"value too long for type {title.removesuffix('[]')}({length})"
         raise errors.error(errors.TOO_LONG, message, hint=f"the value is {len(value):,} characters long")

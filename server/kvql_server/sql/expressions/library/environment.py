@@ -4,17 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from kvql.language.dialects import KVQL, Dialect, dialect_of
+from kvql.language.dialects import DOCUMENTS, KVQL, Dialect, dialect_of
 from kvql.support.records import NamedTuple
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from kvql.v1 import kvql_pb2 as pb
+    from kvql_server.sql.expressions.library.operand_types import OperandType
 
 
 class Rules(NamedTuple):
     """The rules under which a statement is computed."""
 
-    dialect: Dialect = KVQL
+    dialect: Dialect = DOCUMENTS
     zone: str = ""
     """The time zone of the session. It is empty for UTC."""
     day_first: bool = False
@@ -24,8 +27,21 @@ class Rules(NamedTuple):
     escapes_bytes: bool = False
     """Whether the text of a ``bytea`` has its printable bytes as they are, and not in hexadecimal."""
 
+    def for_operands(self, types: Iterable[OperandType]) -> Rules:
+        """Return the rules for an operation on values of these types."""
+        if self.dialect.for_documents is not None and any(one.is_untyped for one in types):
+            return OWN
+        return self
+
+    def keeps_json_null(self, operand: OperandType) -> bool:
+        """Return whether an operand is ``json`` or ``jsonb`` whose null differs from NULL."""
+        return operand.is_json and self.for_operands((operand,)).dialect.has_json_scalars
+
 
 OWN: Final = Rules()
+"""The rules for values that bring their own types. They keep every stored value as it is, so they are the default."""
+CURRENT: Final = Rules(KVQL)
+"""The rules of a statement on KVQL's own port."""
 
 
 def stored_rules(dialect: Dialect, zone: str) -> Rules:
@@ -43,7 +59,7 @@ def rules_of_view(dialect: Dialect, reader: Rules) -> Rules:
 def rules_of(request: pb.Request) -> Rules:
     dialect = dialect_of(request)
     if dialect is KVQL:
-        return OWN
+        return CURRENT
     if dialect.has_editions:
         return Rules(dialect)
     zone = "" if request.time_zone.upper() in ("UTC", "ETC/UTC", "GMT") else request.time_zone

@@ -66,7 +66,7 @@ def carries_padding(sql: SqlType | None, rules: Rules) -> bool:
 
 def to_compare(operand: OperandType, beside: OperandType, rules: Rules) -> SqlType | None:
     """Return the type to which an operand is cast before it is compared with another, or None."""
-    if not rules.dialect.resolves_overloads:
+    if not rules.for_operands((operand, beside)).dialect.resolves_overloads:
         return _FLOAT8 if operand.only is Type.DECIMAL and beside.only is Type.FLOAT else None
     own = operand.sql
     other = beside.sql

@@ -97,7 +97,7 @@ def normal_text(value: Any) -> str | None:
 
 def text_function(document: OperandType, rules: Rules) -> Callable[[Any], str | None]:
     """Return the function with which ``->>`` and ``#>>`` write a part of a document."""
-    is_jsonb = rules.dialect.has_json_scalars and document.sql is not None and document.sql.name == "jsonb"
+    is_jsonb = rules.keeps_json_null(document) and document.sql is not None and document.sql.name == "jsonb"
     return normal_text if is_jsonb else arrays.text_of
 
 

@@ -8,7 +8,7 @@ one for each row.
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import datetime
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
@@ -19,6 +19,7 @@ from kvql.values import Json, Type, parse_timestamp, type_of
 from kvql.values.json_text import JSON_NULL
 from kvql_server.sql.expressions.library import arrays, casts
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, FIELD_TYPE, VALUE_TYPE, OperandType
+from kvql_server.sql.expressions.library.spelt_values import spelt_number
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.library.operators import Skipped
@@ -129,6 +130,12 @@ def _as_array(text: str, json: Json | None) -> Quoted | None:
     return made
 
 
+def with_number(text: str) -> str:
+    """Give a string constant such as ``'10'`` its second meaning, which it has beside a stored number."""
+    number = spelt_number(text)
+    return text if number is text else Quoted.of(text, number, is_loose=True)
+
+
 def has_quotes(text: str) -> bool:
     """Return whether a text is a text of JSON, such as ``'"a"'``."""
     return text.lstrip()[:1] == '"' and as_member(text) is not text
@@ -186,7 +193,7 @@ def meanings(constants: Sequence[Any]) -> list[Any]:
     ]
 
 
-def as_key(value: Any, *, is_ordered: bool) -> Any:
+def as_key(value: Any, *, is_ordered: bool, pad: Callable[[Sequence[str]], Sequence[str]] | None = None) -> Any:
     """Return what a constant means beside ``key``. ``is_ordered`` is true for ``<``, ``>`` and BETWEEN. Raise 42883 if
     no key can be compared with it."""
     kind = type_of(value)
@@ -194,7 +201,7 @@ def as_key(value: Any, *, is_ordered: bool) -> Any:
         return value
     is_whole = kind is Type.INTEGER or (kind is Type.DECIMAL and value.as_tuple().exponent == 0)
     if is_whole and not is_ordered:
-        return str(value)
+        return str(value) if pad is None else pad([str(value)])[0]
     hint = "keys are strings, so put the value in single quotes"
     if kind in NUMBERS:
         cast = "integer" if kind is Type.INTEGER else "decimal"

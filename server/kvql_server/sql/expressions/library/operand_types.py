@@ -82,6 +82,14 @@ class OperandType:
         """Whether the values can be integers in some rows, and decimals in others."""
         return Type.INTEGER in self.stored and Type.DECIMAL in self.stored
 
+    @property
+    def is_untyped(self) -> bool:
+        """Whether each value brings its own type, as in documents and files. A ``real`` is treated in the same way,
+        because KVQL's own rules don't round it."""
+        if self.declared is not None:
+            return self.declared.name in ("float4", "_float4")
+        return len(self.stored) > 1 or Type.JSON in self.stored or self.times is not None or self.is_json
+
     def computed_from(self, operands: Sequence[OperandType]) -> OperandType:
         """Return this type for a number that is computed from these operands, or is one of them."""
         if not self.is_any_number:

@@ -18,6 +18,20 @@ _LINE_MODES: Final = {"n": "(?m-s)", "m": "(?m-s)", "p": "(?-s)", "w": "(?m)", "
 """PostgreSQL's flags for line breaks, each with the prefix that has the same effect in RE2."""
 
 
+def marked(pattern: Any) -> Any:
+    """Return a pattern that follows PostgreSQL's rules. Return any other value unchanged."""
+    return POSTGRES + pattern.removeprefix(POSTGRES) if type(pattern) is str else pattern
+
+
+def with_word_boundaries(pattern: Any) -> Any:
+    """Do the same as ``marked``, but read ``\\b`` and ``\\B`` as RE2 and most other libraries do."""
+    if type(pattern) is str and ("\\b" in pattern or "\\B" in pattern):
+        from kvql_server.sql.expressions.library.patterns import with_postgres_boundaries
+
+        pattern = with_postgres_boundaries(pattern)
+    return marked(pattern)
+
+
 def for_operator(pattern: str, insensitive: bool) -> Regex:
     """Compile the pattern of ``~`` or ``~*``."""
     if pattern.startswith(POSTGRES):

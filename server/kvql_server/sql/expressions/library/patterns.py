@@ -43,6 +43,11 @@ def for_re2(pattern: str, *, all_scripts: bool = False) -> str:
     return _PART.sub(translated, pattern)
 
 
+def with_postgres_boundaries(pattern: str) -> str:
+    """Replace RE2's escapes for word boundaries with PostgreSQL's."""
+    return _PART.sub(lambda part: {r"\b": r"\y", r"\B": r"\Y"}.get(part[0], part[0]), pattern)
+
+
 def with_groups(pattern: str, kept: range) -> str:
     """Return a valid RE2 pattern in which only the groups with these numbers still capture."""
     numbers = count(1)

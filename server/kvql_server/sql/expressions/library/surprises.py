@@ -1,4 +1,4 @@
-"""Detect when an untyped field compares a numeric string with a number, as in ``qty = 10`` for ``'10'``.
+"""Detect when an untyped field compares a numeric string with a number, as in ``a.qty = b.qty`` for 10 and ``'10'``.
 
 If converting the string would change the result, a check counts the ``Comparison`` in ``Skipped.types``, and the
 statement fails after the last row. The error quotes no stored value, so it doesn't depend on the order in which a plan
@@ -126,15 +126,12 @@ class Comparison(NamedTuple):
         names = list(dict.fromkeys(operands))
         as_numbers = " and ".join([f"TRY_CAST({name} AS numeric)" for name in names])
         as_strings = " and ".join([f"{name}::text" for name in names])
-        if len(operands) == 1:
-            as_strings += " and put the constant in single quotes"
-            as_strings += "; to match only one type, cast the constant, as in 10::integer or '10'::text"
-        elif len(names) == 1:
+        if len(names) == 1 < len(operands):
             as_numbers += " on both sides"
             as_strings += " on both sides"
         message = "cannot compare a numeric string with a number without a cast"
         if any("…" in name for name in names):  # an operand such as an array's item can't be printed
-            hint = "cast both sides to numeric or to text; to match only one type, cast a constant, as in '10'::text"
+            hint = "cast both sides to numeric or to text"
         else:
             message += f" ({' and '.join(names)})"
             hint = f"to compare numbers, use {as_numbers}; to compare strings, use {as_strings}"

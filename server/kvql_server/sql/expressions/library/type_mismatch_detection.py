@@ -1,9 +1,9 @@
 """Detect comparisons between mismatched types, such as a number and a numeric string. A comparison is *doubtful* in a
 row if converting its constant would change its result.
 
-A *twin* of a constant is the value of another type that it spells: 10 for ``'10'``, TRUE for 1. A statement fails if a
-numeric string has missed its number, or if dates that aren't in ISO 8601 are compared as strings. Any other doubtful
-comparison gets a notice, and only fails if it makes a write change a pair.
+A *twin* of a constant is the value of another type that it spells: 10 for ``'10'``, TRUE for 1. A string in ISO 8601
+is compared as its time, and ``comparands`` converts numeric strings. Any other doubtful comparison makes its statement
+fail. Under the frozen rules, nothing is converted.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, display, type_of
 from kvql.values.texts import shorten
-from kvql_server.sql.expressions.library import casts, date_string_comparisons, surprises
+from kvql_server.sql.expressions.library import casts, date_string_comparisons
 from kvql_server.sql.expressions.library.date_string_comparisons import Dates, Spellings, is_other_date, looks_like_iso
 from kvql_server.sql.expressions.library.operand_coercion import Quoted, meanings, time_in
 from kvql_server.sql.expressions.library.ordering import group_key
@@ -65,6 +65,11 @@ def time_of(constant: Any) -> datetime | None:
     return time_in(constant) if isinstance(constant, str) and _DATE.match(constant) else None
 
 
+def is_no_time(text: str) -> bool:
+    """Return whether a stored string such as ``"n/a"`` is neither before nor after any time."""
+    return not text[:4].isdigit()
+
+
 def has_bound(*constants: Any) -> bool:
     """Do as ``has_time`` for the constants of ``<``, ``>`` or BETWEEN."""
     return any(map(date_string_comparisons.is_bound, constants))
@@ -80,6 +85,15 @@ def doubted(constants: Iterable[Any]) -> list[Any]:
     return [one for constant in constants for one in (*twins_of(constant), *_spellings(constant))]
 
 
+def days_around(text: str) -> tuple[str, str]:
+    """Return a range of strings that includes every spelling of a time, whatever its offset is."""
+    time = time_of(text)
+    assert time is not None
+    day = time.date().toordinal()
+    before, after = [date.fromordinal(min(max(one, 1), date.max.toordinal())) for one in (day - 1, day + 1)]
+    return before.isoformat(), f"{after.isoformat()}~"
+
+
 def _spellings(constant: Any) -> list[str]:
     if type(constant) is Decimal and "." in (text := display(constant)) and text.endswith("0"):
         return [text.rstrip("0").removesuffix(".")]
@@ -87,14 +101,6 @@ def _spellings(constant: Any) -> list[str]:
         return []
     plain = time.replace(tzinfo=None)
     return [one for one in (display(time), plain.isoformat(), plain.isoformat(" ")) if one != constant]
-
-
-def is_misleading(constant: Any, *, includes_equal: bool) -> bool:
-    """Return whether a text is a time that sorts wrongly among the times of its day in JSON's usual spelling.
-    ``includes_equal`` is false for ``<`` and ``>=``."""
-    return time_of(constant) is not None and (
-        constant[10:11] not in ("", "T") or (includes_equal and not constant[10:])
-    )
 
 
 class Site(NamedTuple):
@@ -113,8 +119,8 @@ class Site(NamedTuple):
     """Whether the operand is always TEXT. Then texts in ISO 8601 are meant as texts, whatever their zones are."""
     path: tuple[str | int, ...] | None = None
     """The path of the operand, or None if the comparison is only checked for notices, as in a view."""
-    comparison: surprises.Comparison | None = None
-    """Reports a numeric string that is compared with the number that it spells."""
+    converts: bool = False
+    """Whether a string in ISO 8601 is compared as its time. Otherwise a different result is only reported."""
 
     def is_settled(self, skipped: Skipped, result: bool | None) -> bool:
         """Return whether a doubt about a date would add nothing: it is reported, and does not make a write fail."""
@@ -124,7 +130,7 @@ class Site(NamedTuple):
         """Report a row in which the comparison is doubtful. ``result`` is what it gives, before any negation."""
         if (self, kind) not in skipped.doubts:
             found = None if self.is_quiet else notice()
-            if found is not None and kind is date and self.path is not None:
+            if found is not None and self.path is not None:
                 found = Refusal(found.message, found.hint, errors.UNKNOWN_FUNCTION)
             skipped.doubts[self, kind] = found
         if self.refuses and result is (not self.is_negated) and skipped.refusal is None:
@@ -149,58 +155,29 @@ def _look_inside(
     compared.check(operand, path, scalars, skipped, is_constant=is_constant)
 
 
+def _is_evidence(value: Any, constant: Any, site: Site) -> bool:
+    """Return whether a value that only equals a twin of its constant shows a mistake."""
+    kinds = {_CLASSES[type(value)], _CLASSES[type(constant)]}
+    if kinds == {str, int}:  # a string that is left after the conversion is a code, such as 007
+        return not site.converts
+    return site.path != _WHOLE or site.refuses  # unrelated keys often hold both flags and counters
+
+
 class Twins:
     """The constants of one comparison. Their twins are computed when the first value of another type needs them."""
 
-    __slots__ = ("_constants", "_keys", "_kinds", "_numbers", "_own", "_spellings", "_times", "_twins")
+    __slots__ = ("_constants", "_keys", "_own", "_spellings", "_times", "_twins")
 
     def __init__(self, *constants: Any) -> None:
         self._constants = constants
         self._keys: set[Hashable] | None = None
-        self._kinds: int | None = None
-        self._numbers: dict[int, set[Any]] | None = None
-        """The constants of each kind, as numbers."""
         self._own: set[type] | None = None
         """The types of values that are like all the constants."""
         self._twins: dict[Hashable, Any] | None = None
         self._times: dict[datetime | None, Any] | None = None
         self._spellings: Spellings | None = None
 
-    def kinds(self) -> int:
-        """Return the constants' kinds (see ``surprises``). A list such as ``(7, '7')`` expects both, and has none."""
-        if len(self._constants) == 1:
-            return surprises.kind_of(self._constants[0]) if type(self._constants[0]) is not Quoted else 0
-        if self._kinds is None:
-            found = surprises.kinds_in(self._constants)
-            if found == surprises.BOTH:
-                numbers = {one for one in self._constants if surprises.kind_of(one) == surprises.NUMBER}
-                strings = [one for one in self._constants if surprises.kind_of(one) == surprises.NUMERIC_STRING]
-                found = 0 if numbers == set(map(Decimal, strings)) else found
-            self._kinds = found
-        return self._kinds
-
-    @property
-    def constants(self) -> Sequence[Any]:
-        return self._constants
-
-    def _needs_conversion(self, value: Any) -> bool:
-        """Return whether a numeric string spells one of the constants, or the reverse."""
-        opposite = surprises.OPPOSITE[surprises.kind_of(value)]
-        if not opposite & self.kinds():
-            return False
-        if self._numbers is None:
-            self._numbers = {}
-        if opposite not in self._numbers:
-            self._numbers[opposite] = surprises.numbers_in(self._constants, opposite)
-        return surprises.as_number(value) in self._numbers[opposite]
-
-    def check_kind(self, result: bool | None, value: Any, check: surprises.Comparison, skipped: Skipped) -> bool | None:
-        """Return ``result``. Report a numeric string that has missed its number, or the reverse."""
-        if not result and self._needs_conversion(value):
-            check.report(skipped)
-        return result
-
-    def unequal(self, result: bool | None, value: Any, site: Site, skipped: Skipped, row: object) -> bool | None:
+    def unequal(self, result: bool | None, value: Any, site: Site, skipped: Skipped) -> bool | None:
         """Return ``result``, which says whether ``value`` equals a constant. Report it if it only equals a twin."""
         if result or value is None:
             return result
@@ -217,18 +194,14 @@ class Twins:
             if self._twins is None:
                 self._twins = {group_key(twin): one for one in self._constants for twin in twins_of(one)}
             constant = self._twins.get(group_key(value))
-            # ``Site.report`` only refuses such a write if its whole condition chooses the pair.
-            changes_pair = constant is not None and site.refuses and result is (not site.is_negated)
-            if site.comparison is not None and not changes_pair and self._needs_conversion(value):
-                site.comparison.report(skipped, row)
-            elif constant is not None:
+            if constant is not None and _is_evidence(value, constant, site):
                 site.report(skipped, result, _CLASSES[type(value)], lambda: _of_types(site.name, value, constant))
         return result
 
-    def unequal_times(self, result: bool | None, value: Any, site: Site, skipped: Skipped, row: object) -> bool | None:
+    def unequal_times(self, result: bool | None, value: Any, site: Site, skipped: Skipped) -> bool | None:
         """Do as ``unequal``, and also report a text that is the same time as a constant."""
         if result or type(value) is not str:
-            return self.unequal(result, value, site, skipped, row)
+            return self.unequal(result, value, site, skipped)
         if self._spellings is None:
             self._spellings = Spellings(self._constants)
         if not (self._spellings.are_iso and looks_like_iso(value)):
@@ -238,8 +211,10 @@ class Twins:
             if self._times is None:
                 self._times = {time_of(one): one for one in self._constants}
             if (constant := self._times.get(time)) is not None:
+                if site.converts:
+                    return True
                 site.report(skipped, result, datetime, lambda: _of_times(site.name, value, constant))
-        return result if site.is_text else self.unequal(result, value, site, skipped, row)
+        return result if site.is_text else self.unequal(result, value, site, skipped)
 
     def beside(self, value: Any, site: Site, skipped: Skipped) -> Any:
         """Return ``value``, an alternative to the constants. Report it if a text among them spells its type."""
@@ -254,10 +229,11 @@ class Twins:
 class TimeBounds:
     """The constants of ``<``, ``>`` or BETWEEN, of which one at least is a time as a text."""
 
-    __slots__ = ("_constants", "_ends", "_given", "_near", "_spellings")
+    __slots__ = ("_are_times", "_constants", "_ends", "_given", "_near", "_spellings")
 
     def __init__(self, *constants: Any) -> None:
         self._given = constants
+        self._are_times = all(isinstance(one, str) and looks_like_iso(one) for one in constants)
         self._spellings = Spellings(constants)
         self._near: tuple[str, ...] | None = None
         """Texts of other days have the same order as their times, whatever their zones are."""
@@ -276,13 +252,16 @@ class TimeBounds:
         if not (self._spellings.are_iso and looks_like_iso(value)):
             if not site.is_settled(skipped, result) and (other := self._spellings.misordered(value, tests, result)):
                 site.report(skipped, result, date, lambda: date_string_comparisons.notice(site.name, value, other))
-            return result
+            is_unrelated = site.converts and not site.is_text and self._are_times and is_no_time(value)
+            return None if is_unrelated else result
         if site.is_text:
             return result
         days = self._read_constants() if self._near is None else self._near
         if value.startswith(days) and (time := time_of(value)) is not None:
             passes = all(end is None or test(time, end) for test, end in zip(tests, self._ends, strict=True))
             if passes is not result and (not passes or None not in self._ends):
+                if site.converts:
+                    return passes
                 near = min(self._constants, key=lambda one: abs((time_of(one) or time) - time))
                 site.report(skipped, result, datetime, lambda: _of_times(site.name, value, near))
         return result

@@ -1,4 +1,4 @@
-"""Warn when an absent field makes SET store null, as ``SET o.x = upper(o.x)`` does in a document without ``o``."""
+"""Report that SET left a target alone because a field is missing, as for ``SET x = upper(x)`` without an ``x``."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ class Absent(Slip):
     """Inside FOR, both paths can begin with its variable."""
 
     def message(self, count: int) -> str:
-        effect = f"stores null in {name_of(self.target)}" if self.target else "replaces the whole value with NULL"
-        return f"{name_of(self.field)} is missing from {counted(count)}, so SET {effect}"
+        target = name_of(self.target) if self.target else "the value"
+        return f"{name_of(self.field)} is missing from {counted(count)}, so SET left {target} unchanged there"
 
     def advice(self) -> str:
         return f"add the condition {name_of(self.field)} IS NOT MISSING, or supply a default with coalesce"

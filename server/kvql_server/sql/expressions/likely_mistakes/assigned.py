@@ -9,7 +9,7 @@ from typing import Any, Protocol
 from kvql.language.names import RESERVED
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
-from kvql_server.sql.expressions.fields import MISSING, reach, resembles_path, wild_depths
+from kvql_server.sql.expressions.fields import MISSING, UNCHANGED, reach, resembles_path, wild_depths
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.likely_mistakes import absent, literal, positions
@@ -23,6 +23,7 @@ class Target(Protocol):
     """The left side of an assignment, as ``planning.assignment_targets`` describes it."""
 
     column: str
+    field: Any
     path: Path
     rest: list[str | int | pb.Expression]
     in_item: Path | None
@@ -32,33 +33,43 @@ class Target(Protocol):
     def pattern(self) -> Path: ...
 
 
+class Assignment(Protocol):
+    """``value`` is None for DEFAULT, and ``subscripts`` are the trees of ``target.rest``."""
+
+    @property
+    def target(self) -> Target: ...
+
+    @property
+    def value(self) -> Node | None: ...
+
+    @property
+    def subscripts(self) -> Sequence[Node]: ...
+
+
 class AssignmentCheck:
-    """``value`` is None for DEFAULT. ``subscripts`` are the trees of ``target.rest``, and ``old`` has the old pair.
-    ``removed`` has the paths after REMOVE."""
+    """``old`` has the old pair, and ``removed`` has the paths after REMOVE. With ``skips_absent``, a NULL that comes
+    from a missing field is not stored."""
 
     def __init__(
-        self,
-        number: int,
-        target: Target,
-        value: Node | None,
-        subscripts: Sequence[Node],
-        old: Container[Slot],
-        removed: Container[Path],
+        self, number: int, assignment: Assignment, old: Container[Slot], removed: Container[Path], *, skips_absent: bool
     ) -> None:
-        self._target = target
+        self._target = target = assignment.target
+        value, subscripts = assignment.value, assignment.subscripts
         if value is not None and value.op == pb.OP_FOR:
             value = value.children[1]
         self._from_one = [positions.from_one(one) for one in subscripts if one.counts_from_one]
         self._dotted = [(at, _as_member(step)) for at, step in enumerate(target.path) if resembles_path(step)]
         self._of_document: list[Absent] = []
         self._of_item: list[Absent] = []
-        for start, steps in absent.causes(value) if value is not None and target.holds_json else ():
+        may_skip = skips_absent and target.holds_json and target.field is None
+        for start, steps in absent.causes(value) if value is not None and may_skip else ():
             if start.op == pb.OP_ITEM:
                 self._of_item.append(Absent(number, target.pattern, (start.name, *steps)))
             elif start.reference is not None and start.reference.slot in old:
                 found = start.reference.found
-                # a declared column is never absent
-                if found.column == "value" and (steps or (found.path and found.declared is None)):
+                # A declared column is never absent, and its subscripts and arrows follow PostgreSQL.
+                is_field = found.declared is None and bool(steps or found.path)
+                if found.column == "value" and is_field:
                     self._of_document.append(Absent(number, target.pattern, (*found.path, *steps)))
         copied = _copied_column(value, old)
         self._hidden = Hidden(copied) if copied in RESERVED and (copied,) in removed else None
@@ -67,7 +78,31 @@ class AssignmentCheck:
         has_others = self._dotted or target.rest or target.in_item is not None
         if not has_others and [len(one.field) for one in self._of_document] == [1]:
             self._null = f"{_as_member(self._of_document[0].field[0])} null"
-        self.is_needed = any((self._from_one, self._dotted, self._of_document, self._of_item, self._hidden))
+        self.reads_fields = bool(self._of_document or self._of_item)
+        self.is_needed = any((self._from_one, self._dotted, self.reads_fields, self._hidden))
+
+    def applied(self, old: Json, new: Any) -> Any:
+        """Return the new value without the NULLs that come from missing fields, or ``new`` itself if there are none.
+
+        A single value becomes UNCHANGED. The changes of FOR lose the items that must be left alone."""
+        if not self.reads_fields:
+            return new
+        value = new[0] if self._target.rest else new
+        if self._target.in_item is None:
+            return UNCHANGED if value is None and self._lacks_field(old) else new
+        changes = value or ()
+        kept = [one for one in changes if one[2] is not None or not self._lacks_field(old, one[1])]
+        if len(kept) == len(changes):
+            return new
+        return (kept, *new[1:]) if self._target.rest else kept
+
+    def _lacks_field(self, old: Json, item: Any = None) -> bool:
+        if any(_at(item, slip.field[1:]) is MISSING for slip in self._of_item):
+            return True
+        if not self._of_document or (self._null and self._null in old.text and old.text.rfind("{") == 0):
+            return False
+        document = json_python(old)
+        return any(_at(document, slip.field) is MISSING for slip in self._of_document)
 
     def count(self, documents: Sequence[Any], values: Sequence[Any], skipped: Skipped) -> None:
         """``values`` are the new values for the old documents, as ``Assignments.apply`` gets them."""

@@ -179,11 +179,10 @@ def _suits_vectors(new: Item, old: Item) -> bool:
 
 
 def _no_operator(left: str, sign: str, right: str) -> Error:
-    return errors.error(
-        errors.UNKNOWN_FUNCTION,
-        f"operator does not exist: {left} {sign} {right}",
-        hint="you might need to add explicit type casts",
-    )
+    hint = "you might need to add explicit type casts"
+    if left.startswith(("timestamp", "interval")) and right in ("integer", "bigint") and sign in ("+", "-"):
+        hint = "add a unit to the number, as in n * INTERVAL '1 day'"
+    return errors.error(errors.UNKNOWN_FUNCTION, f"operator does not exist: {left} {sign} {right}", hint=hint)
 
 
 def _compared(builder: Builder, operands: list[Item], sign: str = "=", *, is_list: bool = False) -> list[Item]:

@@ -9,8 +9,9 @@ import numpy as np
 
 from kvql_server.request.running_request import Work
 from kvql_server.sql.expressions.library import json_scalars
+from kvql_server.sql.expressions.library.spelt_values import as_key
 from kvql_server.sql.vectors.kernels import Answer, Kernel
-from kvql_server.sql.vectors.kinds import NUMBER, Typed
+from kvql_server.sql.vectors.kinds import NUMBER, Coded, Typed
 
 
 def of_numbers(kernel: Kernel) -> Kernel:
@@ -27,12 +28,18 @@ async def _same(inputs: list[Any], work: Work) -> Answer:
     return inputs[0], None
 
 
+async def _unless_numbers(inputs: list[Any], work: Work) -> Answer:
+    [keys] = inputs
+    return (keys, keys.unusual()[1]) if isinstance(keys, Coded) else None
+
+
 async def _rank(inputs: list[Any], work: Work) -> Answer:
     [numbers] = inputs
     return Typed(NUMBER, np.full(len(numbers), json_scalars.rank(0), np.int64), empty=numbers.empty), None
 
 
 OF_CONVERSIONS: Final[dict[Callable[[Any], Any], Kernel]] = {
+    as_key: _unless_numbers,
     json_scalars.without_null: of_numbers(_same),
     json_scalars.within_rank: of_numbers(_same),
     json_scalars.rank: of_numbers(_rank),

@@ -198,8 +198,8 @@ def _may_be_bound(value: Any) -> bool:
 
 
 def doubting(kernel: Kernel, subject: int, tests: Sequence[tuple[int, str]]) -> Kernel:
-    """Return a kernel that is not the result for the texts in the operand ``subject`` that would pass a test as times,
-    but not as texts, or the reverse. Each test is an operator and a constant."""
+    """Return a kernel that is not the result for the texts in the operand ``subject`` that are no times, or that
+    pass a test only as times or only as texts. Each test is an operator and a constant."""
 
     async def checked(inputs: list[Any], work: Work) -> Answer:
         texts, answer = inputs[subject], await kernel(inputs, work)
@@ -213,8 +213,8 @@ def doubting(kernel: Kernel, subject: int, tests: Sequence[tuple[int, str]]) -> 
             if first is None or second is None or not isinstance(first[0], Coded) or not isinstance(second[0], Coded):
                 return None
             differs = first[0].codes != second[0].codes
-            aside = either(either(aside, first[1]), some(differs if no_times is None else differs & ~no_times))
-        return answer[0], aside
+            aside = either(either(aside, first[1]), some(differs))
+        return answer[0], either(aside, no_times)
 
     return checked
 
@@ -345,14 +345,10 @@ def of_cast(sql: SqlType) -> Kernel | None:
     return DATE_OF if sql.name == "date" else None if casts.is_spelt(sql) else _CASTS.get(sql.stored)
 
 
-def of_alternative(*, keeps_numbers: bool) -> Kernel:
-    """Return the kernel for an alternative of CASE or ``coalesce`` that keeps texts, and perhaps numbers."""
-
-    async def kept(inputs: list[Any], work: Work) -> Answer:
-        is_kept = keeps_numbers and isinstance(inputs[0], Typed) and inputs[0].domain != INTERVAL
-        return (inputs[0], None) if is_kept else await _texts(inputs, work)
-
-    return kept
+async def alternative(inputs: list[Any], work: Work) -> Answer:
+    """The kernel for an alternative of CASE or ``coalesce``, which keeps texts and numbers."""
+    is_kept = isinstance(inputs[0], Typed) and inputs[0].domain != INTERVAL
+    return (inputs[0], None) if is_kept else await _texts(inputs, work)
 
 
 def of_widening(target: Type) -> Kernel:

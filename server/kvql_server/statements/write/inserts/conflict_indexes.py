@@ -35,10 +35,11 @@ def of(request: pb.Request, namespace: str, record: Namespace) -> tuple[bool, li
             return True, []
         parts = {canonical.column(one.column, one.path) for one in columns}
         found = [one for one in uniques if _is_named(one, parts, conflict, scope)]
-    else:  # in a namespace without constraints, a unique index must be named
-        found = (
-            uniques if record.constraints or command.resolution or dialect_of(request).conflicts_on_any_index else []
-        )
+    else:  # in a namespace without constraints, DO UPDATE only applies to a unique index that it names
+        dialect = dialect_of(request)
+        skips = dialect.writes_as_postgres and not conflict.assignments
+        covers_all = record.constraints or command.resolution or skips or not dialect.has_editions
+        found = uniques if covers_all else []
     is_named = bool(conflict.constraint or conflict.target)
     if is_named and not found:
         raise errors.error(

@@ -474,12 +474,12 @@ class Values:
         """Compute the expressions after VALUES, and convert the rows. ``plan`` has those with subqueries."""
         values = await self._adapted()
         if plan is not None:
-            if len(values) == len(self._convert.named) and self._call.dialect.numbers_rows_in_turn:
+            if len(values) == len(self._convert.named) and self._call.dialect.writes_as_postgres:
                 await self._number_before_subqueries(values)
             self._planned = plan.cells
             [self._subqueries] = [batch async for batch in plan.last.batches()]
         given = self._call.request.insert.values.expressions
-        if self._convert.counted and self._call.dialect.numbers_rows_in_turn and any(map(_reads_numbers, given)):
+        if self._convert.counted and self._call.dialect.writes_as_postgres and any(map(_reads_numbers, given)):
             await self._read_in_turn(values)
             return
         with Unwritten(self._call.lane.account) as unwritten:

@@ -7,8 +7,9 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
-from functools import partial
+from functools import cached_property, partial
 from itertools import chain, compress
+from operator import is_
 from types import NoneType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -28,8 +29,9 @@ from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Builder, Item, binder
 from kvql_server.sql.expressions.batch_function_builder import cells
 from kvql_server.sql.expressions.calls import call as function_call
-from kvql_server.sql.expressions.fields import kvql, plain, reach, resembles_path, shown, with_member
+from kvql_server.sql.expressions.fields import UNCHANGED, kvql, plain, reach, resembles_path, shown, with_member
 from kvql_server.sql.expressions.library.assigning import assigned, assigned_all
+from kvql_server.sql.expressions.library.environment import OWN
 from kvql_server.sql.expressions.library.json_concatenation_guard import Glued, unglued
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.runtime import ttl_of
@@ -47,7 +49,7 @@ from kvql_server.statements.constraints.declared import default_of, dump_row, un
 from kvql_server.statements.write.pair_validation import Admission, stored
 from kvql_server.statements.write.put_decoding import BOOLEAN_WORDS
 from kvql_server.statements.write.updates.new_fields import NewFields
-from kvql_server.statements.write.updates.time_format_notices import MAY_HOLD_TIME, changed_forms
+from kvql_server.statements.write.updates.time_formats import MAY_HOLD_TIME, have_lost_formats, in_old_formats
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -138,7 +140,6 @@ class Assignments:
             if _keeps_boolean(one) and not (self._is_upsert and one.target.column)
         }
         self._is_suspect = any(map(_may_slip, self.targets))
-        self._slip_checks: list[AssignmentCheck] = []
         self.begin(now)
         condition = None if plan.condition is None else builder.translate(plan.condition)
         self.projection = Projection(plan.feed, items, condition)
@@ -201,12 +202,14 @@ class Assignments:
         if not texts or len(texts) < len(entries):
             return None
         columns = self._converted(list(zip(*rows, strict=True)))
-        edited = columns and self._with_members(texts, columns)
-        if not edited:
+        may_have_slips = bool(columns) and self._may_have_slips(columns)
+        if may_have_slips and self._reads_absent_fields(entries, rows):
             return None
-        if self._may_have_slips(columns):
+        edited = columns and self._with_members(texts, columns)
+        if not edited or self._loses_time_formats(entries, rows, edited):
+            return None
+        if may_have_slips:
             self._count_slips(entries, rows)
-        self._check_times(entries, rows, edited)
         return Assigned(edited, [entry.expires_at for entry in entries], edited.origin, edited.members)
 
     @property
@@ -294,13 +297,16 @@ class Assignments:
         """Do the work of ``apply_all`` for a clause with FOR or REMOVE."""
         if self._admission.complete is not None or self.new_fields.suspects():  # a later pair may have the field
             return None
+        if self._reads_absent_fields(entries, rows):
+            return None
         from kvql_server.statements.write.updates.bulk_json_set import with_items
 
         values = with_items([entry.value for entry in entries], self.targets, rows)
         if not values or set(map(type, values)) != {Json} or not self._admission.admits_values(values):
             return None
+        if self._loses_time_formats(entries, rows, values):
+            return None
         self._count_slips(entries, rows)
-        self._check_times(entries, rows, values)
         return Assigned(values, [entry.expires_at for entry in entries])
 
     def apply(self, key: str, entry: Entry, values: Sequence[Any]) -> tuple[Any, int | None]:
@@ -315,14 +321,20 @@ class Assignments:
         may_slip = self._is_suspect
         if self._admission.has_collections and validation.is_head(value) and not (self._is_upsert and self._sets_whole):
             return value, self._end_of_collection(values)
+        applied = self._without_absent_fields(value, values) if may_slip or None in values else values
+        may_slip |= applied is not values
         try:
             if (editor := self._editor) is not None:
-                document = editor.begin(value, values, self.new_fields)
-            for target, new in zip(self.targets, values, strict=True):
+                document = editor.begin(value, applied, self.new_fields)
+            for target, new in zip(self.targets, applied, strict=True):
                 if editor is not None and target.is_edit:
                     changed_inside.update(editor.assign(target, key, entry.value))
                     continue
                 path = target.path
+                if new is UNCHANGED:
+                    if path and document is None:
+                        document = self._decoded(key, value, path)
+                    continue
                 if target.rest:
                     new, *rest = new
                     path += tuple(map(from_one if target.from_one else position, rest))
@@ -340,9 +352,7 @@ class Assignments:
                     expires_at = end_of(target.column, new, self._now)
                 else:
                     if document is None:
-                        document = _document(key, value, path)
-                        if self.new_fields.missing:
-                            self.new_fields.look(document)
+                        document = self._decoded(key, value, path)
                     if target.is_in_json and not self._rules.dialect.has_json_scalars:
                         _forget_json_null(document, path[0])
                     elif target.is_in_json:
@@ -358,6 +368,10 @@ class Assignments:
                 editor.finish(document)
             if document is not None:
                 value = self._dump(document, changed_inside)
+                if not self._sets_declared and self._loses_time_formats([entry], [values], [value]):
+                    written = [one for one in values if type(one) is str]
+                    document = in_old_formats(json_python(entry.value), json_python(value), written)
+                    value = self._dump(document, changed_inside)
             kept = unchanged(entry.value, value) if self._sets_whole and self._admission.fields else self._kept
             value = self._admission.value(value, self._now, is_built=not self._sets_whole, kept=kept, old=entry.value)
             if self._keeps_kind and (type(value) is Json) != (type(entry.value) is Json):
@@ -368,9 +382,39 @@ class Assignments:
             raise
         if may_slip and type(entry.value) is Json:
             self._count_slips([entry], [values])
-        if document is not None and not self._sets_declared:
-            self._check_times([entry], [values], [value])
         return value, expires_at
+
+    def _decoded(self, key: str, value: Any, path: Path) -> Any:
+        document = _document(key, value, path)
+        if self.new_fields.missing:
+            self.new_fields.look(document)
+        return document
+
+    @cached_property
+    def _slip_checks(self) -> list[AssignmentCheck]:
+        from kvql_server.sql.expressions.likely_mistakes.assigned import AssignmentCheck
+
+        removed = {one.path for one in self.targets if one.removes and not one.rest}
+        skips_absent = self._rules.dialect.writes_only_what_is_named
+        return [
+            AssignmentCheck(number, one, self.plan.old.slots, removed, skips_absent=skips_absent)
+            for number, one in enumerate(self.plan.assignments)
+        ]
+
+    def _without_absent_fields(self, old: Any, values: Sequence[Any]) -> Sequence[Any]:
+        """Replace each NULL that comes from a missing field with UNCHANGED. Return ``values`` itself if none does."""
+        if type(old) is not Json:
+            return values
+        applied = [check.applied(old, new) for check, new in zip(self._slip_checks, values, strict=True)]
+        return values if all(map(is_, applied, values)) else applied
+
+    def _reads_absent_fields(self, entries: Sequence[Entry], rows: Sequence[Sequence[Any]]) -> bool:
+        """Return whether an assignment must leave one of these documents alone, which only ``apply`` can do."""
+        for at, check in enumerate(self._slip_checks):
+            for entry, values in zip(entries, rows, strict=True) if check.reads_fields else ():
+                if type(entry.value) is Json and check.applied(entry.value, values[at]) is not values[at]:
+                    return True
+        return False
 
     def _end_of_collection(self, values: Sequence[Any]) -> int | None:
         """Return the new time of expiry of a head. Nothing else can be assigned."""
@@ -384,14 +428,6 @@ class Assignments:
         builder = self._builder
         if not builder.reports_slips:
             return
-        if not self._slip_checks:
-            from kvql_server.sql.expressions.likely_mistakes.assigned import AssignmentCheck
-
-            removed = {one.path for one in self.targets if one.removes and not one.rest}
-            self._slip_checks = [
-                AssignmentCheck(number, one.target, one.value, one.subscripts, self.plan.old.slots, removed)
-                for number, one in enumerate(self.plan.assignments)
-            ]
         for at, check in enumerate(self._slip_checks):
             if check.is_needed:
                 check.count([entry.value for entry in entries], [values[at] for values in rows], builder.skipped)
@@ -439,15 +475,14 @@ class Assignments:
             builder.skipped.clear()
             raise Unusual  # only the executor has notices
 
-    def _check_times(self, entries: Sequence[Entry], rows: Sequence[Sequence[Any]], values: Sequence[Any]) -> None:
-        """Report the times that have another form in the new ``values`` of the entries."""
+    def _loses_time_formats(
+        self, entries: Sequence[Entry], rows: Sequence[Sequence[Any]], values: Sequence[Any]
+    ) -> bool:
+        """Return whether a timestamp may have replaced a fixed-width time string in the new ``values``."""
         if self._sets_declared or MAY_HOLD_TIME.isdisjoint(map(type, chain.from_iterable(rows))):
-            return
-        builder = self._builder
-        for doubt in changed_forms([entry.value for entry in entries], values):
-            if builder.call is not None and sql_context(builder.call).makes_function:
-                raise Unusual  # only the executor has notices
-            builder.skipped.doubts[doubt] = doubt
+            return False
+        olds = [entry.value for entry in entries]
+        return self._rules.dialect.writes_only_what_is_named and have_lost_formats(olds, values)
 
     def _member(self, field: Field | None, value: Any) -> Any:
         if field is None:
@@ -463,7 +498,9 @@ class Assignments:
             if field.name in changed_inside:
                 if field.name not in document:  # as after REMOVE value['name']
                     raise not_removable(field)
-                document[field.name] = assigned(field, kvql(document[field.name]), self._rules)
+                # A text column would take the array that a subscript has made of its value.
+                rules = self._rules if named(field.type).category != "S" else OWN
+                document[field.name] = assigned(field, kvql(document[field.name]), rules)
         return dump_row(self._admission.fields, document)
 
 

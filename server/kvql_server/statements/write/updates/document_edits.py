@@ -18,6 +18,7 @@ from kvql_server.sql.expressions.fields import (
     EACH,
     EACH_MEMBER,
     MISSING,
+    UNCHANGED,
     WILD_STEPS,
     plain,
     reach,
@@ -96,6 +97,8 @@ def _places(value: Any, start: Path, steps: Path) -> list[Place]:
 
 def _find(document: Any, target: Target, new: Any) -> list[Edit]:
     """Return the edits that a target makes in a document. ``new`` is its value from ``Assignments.projection``."""
+    if new is UNCHANGED:
+        return []
     path = target.path
     if target.rest:
         new, *computed = new

@@ -25,7 +25,7 @@ from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.write_plans import ChangePlan
 from kvql_server.sql.planning.writes import from_clause
 from kvql_server.sql.scans.explain import Stage, explained, with_totals
-from kvql_server.statements.read.metadata_name_hints import correct_hints
+from kvql_server.statements.read.metadata_name_hints import correct_hints, refuse_hidden_fields
 from kvql_server.statements.write import batches
 from kvql_server.statements.write.batches import Batches
 from kvql_server.statements.write.pair_validation import Admission
@@ -169,6 +169,7 @@ class Change:
             await some.write(self)
             expressions.refuse_mistakes(self.builder)
             return
+        await refuse_hidden_fields(self.planner.context)
         new_fields = None if self.assignments is None else self.assignments.new_fields
         may_add_fields = new_fields is not None and bool(new_fields.missing)
         names = PlannedNames(

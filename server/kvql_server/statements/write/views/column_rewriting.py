@@ -358,7 +358,7 @@ class Translation:
         for column in self._expressions:
             if column not in excluded:
                 yield pb.Projection(expression=self._value(column, request, state), name=column)
-        if not qualifier and self._call.dialect.returns_all_sources:
+        if not qualifier and self._call.dialect.writes_as_postgres:
             yield from [pb.Projection(expression=encoding.star(part(one.name))) for one in others]
 
 

@@ -1,4 +1,4 @@
-"""Define the integers, ``numeric`` and the floats. The smaller types are smaller only under PostgreSQL's rules."""
+"""Define the integers, ``numeric`` and the floats. The dialect decides whether the smaller types are smaller."""
 
 from __future__ import annotations
 
@@ -242,7 +242,10 @@ class Numeric(Number):
         return _without_minus_zero(rounded)
 
     def adapter(self, source: DataType) -> Conversion | None:
-        return f"{{:.{source.digits}g}}".format if isinstance(source, Float) else None
+        if not isinstance(source, Float):
+            return None
+        digits = source.digits if source.narrows else Float8.digits
+        return f"{{:.{digits}g}}".format
 
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
         if self.member_pattern is not None and all_match(self.member_pattern.encode(), cells):
@@ -418,9 +421,11 @@ class Float4(Float):
 
     @property
     def narrows(self) -> bool:
-        return self.rules.dialect.has_exact_types
+        return self.rules.dialect.rounds_reals
 
     def format(self, value: float) -> str:
+        if self.rules.dialect.for_documents is not None:  # the value has all its 64 bits
+            return Float8(self.sql, self.rules).format(value)
         return super().format(_shortest_single(value) if 1e-37 < abs(value) < 3.4e38 else value)
 
     def pack_all(self, values: Sequence[float]) -> None:
@@ -447,7 +452,7 @@ class Float8(Float):
     digits = 15
 
     def adapter(self, source: DataType) -> Conversion | None:
-        return _single if isinstance(source, Float4) else None
+        return _single if isinstance(source, Float4) and source.narrows else None
 
     def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
         return encoded_lines(map(repr, map(float, cells))) if all_match(_USUAL_NUMBER, cells) else None

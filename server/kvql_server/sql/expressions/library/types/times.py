@@ -92,7 +92,7 @@ class Dated(Temporal):
     unit: ClassVar[timedelta] = _MICRO
 
     def parse(self, text: str) -> datetime:
-        if not self.rules.dialect.has_exact_types:
+        if not self.rules.dialect.guesses_times:
             return spelt_timestamp(text)
         from kvql.values import spellings, zones
 

@@ -1,0 +1,167 @@
+"""A query on documents that mix numbers and strings has one answer, on every path and engine.
+
+The expected rows are computed in Python from the rules in the manual.
+"""
+
+import operator
+import random
+import re
+from contextlib import nullcontext
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import NamedTuple
+
+import pytest
+from kvql_server.statements.prepared import policy
+
+import kvql
+from tests.repetitions import enough
+from tests.soak import columns
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
+
+REFUSED = "42883"
+OPERATORS = {"=": operator.eq, "<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+NUMBERS = [-3, 0, 2, 7, 10, 100, 2.5, 9.5]
+STRINGS = ["-3", "0", "2", "7", "7.0", "10", "10.00", "100", "2.50", "9.5", "007", "1e1", "n/a", ""]
+TIMES = ["2026-01-31T08:00:00Z", "2026-01-31T13:30:00+02:00", "2026-01-31 12:00:00", "2026-02-01T00:30:00+01:00", "?"]
+INDEXES = "CREATE INDEX ON d (p); CREATE INDEX ON d (g, p); CREATE INDEX ON d (at); CREATE INDEX ON d (q)"
+
+
+class Query(NamedTuple):
+    text: str
+    parameters: list
+    keys: list
+    may_be_refused: bool = False
+
+
+def number_of(value):
+    """Return the number that a value is or spells, or None."""
+    if type(value) in (int, float):
+        return Decimal(str(value))
+    return Decimal(value) if type(value) is str and re.fullmatch(r"-?(0|[1-9]\d*)(\.\d+)?", value) else None
+
+
+def time_of(text):
+    if text in (None, "?"):
+        return None
+    time = datetime.fromisoformat(text)
+    return time if time.tzinfo else time.replace(tzinfo=UTC)
+
+
+def documents(chance):
+    # in some stores, strings are so rare that most sorts and joins needn't be refused
+    share = chance.choice([0.03, 0.4])
+
+    def mixed():
+        return chance.choice(STRINGS if chance.random() < share else [*NUMBERS, None])
+
+    made = {}
+    for key in range(40):
+        fields = {"p": mixed(), "q": mixed(), "at": chance.choice(TIMES)}
+        made[str(key)] = {"g": key % 2} | {name: one for name, one in fields.items() if chance.random() < 0.9}
+    return made
+
+
+def queries(chance, stored):
+    def keys_where(test):
+        return sorted(key for key, one in stored.items() if test(one))
+
+    sign, number = chance.choice(list(OPERATORS)), chance.choice(NUMBERS)
+    test, exact = OPERATORS[sign], number_of(number)
+
+    def passes(one):
+        return (found := number_of(one.get("p"))) is not None and test(found, exact)
+
+    select = "SELECT key FROM d WHERE {} ORDER BY key".format
+    yield Query(select(f"p {sign} ?"), [number], keys_where(passes))
+    yield Query(select(f"g = 1 AND p {sign} {number}"), [], keys_where(lambda one: passes(one) and one["g"]))
+    pair = chance.sample(NUMBERS, 2)
+    wanted = {*map(number_of, pair)}
+    yield Query(select("p IN (?, ?)"), pair, keys_where(lambda one: number_of(one.get("p")) in wanted))
+    # two strings compare as text, and the string also finds its number
+    text = chance.choice(STRINGS)
+    spelt = number_of(text)
+
+    def equals(one):
+        return (
+            one.get("p") == text
+            if type(one.get("p")) is str
+            else spelt is not None and number_of(one.get("p")) == spelt
+        )
+
+    yield Query(select("p = ?"), [text], keys_where(equals))
+    limit = chance.choice(["2026-01-31 12:00", "2026-01-31T11:30:00Z", "2026-01-31T23:30:00Z"])
+    in_time = keys_where(lambda one: (at := time_of(one.get("at"))) is not None and test(at, time_of(limit)))
+    yield Query(select(f"at {sign} ?"), [limit], in_time)
+
+    def finds_key(one):
+        found = one.get("q")
+        return str(found) in stored if type(found) in (int, str) else False
+
+    yield Query("SELECT d.key FROM d JOIN d e ON e.key = d.q ORDER BY 1", [], keys_where(finds_key))
+    yield Query(select("q IN (SELECT key FROM d)"), [], keys_where(finds_key))
+    # whatever isn't refused must agree with the numbers
+    ordered = sorted(keys_where(passes), key=lambda key: (number_of(stored[key]["p"]), key))
+    if sign != "=":
+        yield Query(f"SELECT key FROM d WHERE p {sign} ? ORDER BY p, key LIMIT 3", [number], ordered[:3], True)
+
+    def is_same(one):
+        p, q = one.get("p"), one.get("q")
+        if type(p) is type(q) is str:
+            return p == q
+        return number_of(p) is not None and number_of(p) == number_of(q)
+
+    yield Query(select("p = q"), [], keys_where(is_same), True)
+
+
+def answer(con, query):
+    try:
+        return [key for (key,) in con.execute(query.text, query.parameters).fetchall()]
+    except kvql.ProgrammingError as error:
+        return error.sqlstate
+
+
+def wrong_answers(con, seed, *, is_indexed, executions=1):
+    chance = random.Random(seed)
+    stored = documents(chance)
+    con.execute("DROP NAMESPACE IF EXISTS d")
+    con.execute(
+        f"INSERT INTO d VALUES {', '.join(['(?, ?)'] * len(stored))}", [x for one in stored.items() for x in one]
+    )
+    if is_indexed:
+        con.executescript(INDEXES)
+    wrong = []
+    for query in [one for _ in range(executions) for one in queries(chance, stored)]:
+        found = answer(con, query)
+        if found != query.keys and not (found == REFUSED and query.may_be_refused):
+            wrong.append((query, found))
+    return wrong
+
+
+@pytest.mark.parametrize("seed", range(enough(3, soak=60)))
+@pytest.mark.parametrize("path", ["rows", "indexes", "columns"])
+def test_every_path_gives_the_expected_rows(path, seed):
+    executions = 2 if path == "columns" else policy.AFTER + 3  # the later ones are prepared
+    with (
+        kvql.connect(":memory:", autocommit=True) as con,
+        columns.forced(columns.SMALL) if path == "columns" else nullcontext(),
+    ):
+        assert wrong_answers(con, seed, is_indexed=path == "indexes", executions=executions) == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["hashtable", "etcd", "mongodb"])
+def test_every_engine_gives_the_expected_rows(server_of, engine):
+    with server_of(engine).connect("main") as con:
+        for seed in range(enough(4, soak=20)):
+            assert wrong_answers(con, seed, is_indexed=seed % 4 > 0, executions=4) == []
+
+
+def test_a_sort_that_would_disagree_with_its_filter_is_refused():
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute('PUT a {"p": "10"}, b {"p": "9"}, c {"p": 20}')
+        for text in ("SELECT key WHERE p > 5 ORDER BY p", "SELECT max(p)"):
+            assert answer(con, Query(text, [], [])) == REFUSED
+        cast = Query("SELECT key WHERE p > 5 ORDER BY TRY_CAST(p AS numeric)", [], [])
+        assert answer(con, cast) == ["b", "a", "c"]
