@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from contextlib import closing
+from datetime import date
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -27,6 +28,8 @@ PAGES = [page for page in sorted(FOLDER.glob("*.md")) if BLOCK.search(page.read_
 def as_literal(value: Any) -> str:
     if isinstance(value, Decimal):
         return str(value)  # the literal of a whole DECIMAL has a cast
+    if type(value) is date:
+        return f"DATE '{value}'"
     return literal(Json.dump(value) if isinstance(value, dict | list) else value)
 
 
