@@ -187,10 +187,13 @@ def counter_steps(wanted: Definition, found: Definition, *, is_new: bool) -> dic
 
 def _with_defaults(options: ast.SequenceOptions) -> ast.SequenceOptions:
     """Write out the limits and the start that CREATE SEQUENCE would choose. ALTER SEQUENCE would keep the old ones."""
+    # Beside AS, NO MINVALUE and NO MAXVALUE could keep a limit of the type, so the first number is spelt out.
     if (options.increment or 1) > 0:
         start = 1 if options.minimum is None else options.minimum
+        options = changed(options, minimum=start)
     else:
         start = -1 if options.maximum is None else options.maximum
+        options = changed(options, maximum=start)
     made: ast.SequenceOptions = changed(
         options,
         no_minimum=options.minimum is None,

@@ -60,7 +60,7 @@ def test_a_field_of_documents_has_the_type_of_its_values(store: TimedStore) -> N
     for _ in ("scan", "index"):
         assert rows(store, "SELECT key, price / 2 FROM main WHERE qty > '5'") == [("a", 2.5)]
         assert rows(store, "SELECT key FROM main WHERE zip > '2' AND qty = '3'") == [("b",)]
-        assert outcome(store, "DELETE FROM main WHERE zip <> 10", "") == "42883"
+        assert rows(store, "SELECT key FROM main WHERE zip <> 10") == [("b",)]
         store("CREATE INDEX IF NOT EXISTS ON main (qty)")
 
 

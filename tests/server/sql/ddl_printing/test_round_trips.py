@@ -69,6 +69,7 @@ SCRIPTS = {
         CREATE TABLE other (id int PRIMARY KEY, pair int REFERENCES "Pair");
         ALTER TABLE "Pair" ADD FOREIGN KEY (other) REFERENCES other""",
     "both dialects": """
+        PRAGMA rules = kvql_0_10;
         CREATE TABLE t (id integer PRIMARY KEY, laps int[], first int GENERATED ALWAYS AS (laps[0]) STORED);
         CREATE TABLE other (n int); CREATE INDEX same ON other (n);
         PRAGMA rules = postgres;
@@ -78,7 +79,7 @@ SCRIPTS = {
         CREATE TABLE "U" (twice int GENERATED ALWAYS AS ("N" * 2) STORED, "N" serial PRIMARY KEY, "if" int);
         CREATE TABLE v (id integer PRIMARY KEY DEFAULT (ARRAY[1, 2])[1], boss integer REFERENCES v);
         CREATE VIEW laps AS SELECT laps[1] AS "Lap" FROM t ORDER BY id;
-        PRAGMA rules = kvql;
+        PRAGMA rules = kvql_0_10;
         ALTER TABLE t ADD last int DEFAULT (ARRAY[1, 2])[0]; ALTER TABLE U ADD tag int DEFAULT (ARRAY[1, 2])[0];
         ALTER INDEX own RENAME TO same""",
     "documents": """

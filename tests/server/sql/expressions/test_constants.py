@@ -28,7 +28,7 @@ TIMES = st.datetimes(datetime(1000, 1, 1), datetime(9000, 1, 1), timezones=st.sa
 DOCUMENTS = st.lists(INTEGERS | TEXTS, max_size=2) | st.dictionaries(TEXTS, st.booleans(), max_size=2)
 STORED = {
     "boolean": st.booleans() | st.sampled_from(["true", "F", " yes", "0"]),
-    "integer": INTEGERS | INTEGERS.map(str) | st.integers(-99, 99).map(float),
+    "bigint": INTEGERS | INTEGERS.map(str) | st.integers(-99, 99).map(float),
     "numeric(10, 2)": DECIMALS | DECIMALS.map(str) | DECIMALS.map(float),
     "decimal": FLOATS | INTEGERS | DECIMALS.map(str),
     "float": FLOATS | FLOATS.map(repr) | DECIMALS,
@@ -134,19 +134,14 @@ def test_indexes_and_columns_answer_as_rows_do(connection, field, seed):
         except kvql.Error as e:
             return e.sqlstate
 
-    def without_times(answered):
-        """An index does not find the texts that are the same time in another zone (rule 5.44)."""
-        if isinstance(answered, str):
-            return answered
-        return answered[0], [notice for notice in answered[1] if "compared as a string" not in notice.message]
-
     found = 0
     for _ in range(enough(150, soak=400)):
         condition = f"{field} {chance.choice(forms)}" + chance.choice(["", f" ORDER BY {field} LIMIT 2"])
         parameters = chance.choices(ASKED, k=condition.count("?"))
         expected = answer(f"SELECT key FROM plain WHERE {condition}", parameters)
         indexed = answer(f"SELECT key FROM indexed WHERE {condition}", parameters)
-        assert without_times(indexed) == without_times(expected), (condition, parameters)
+        # an index may stop before the strings whose order makes a scan fail
+        assert indexed == expected or ("LIMIT" in condition and expected == "42883"), (condition, parameters)
         with columns.forced(columns.SMALL):
             assert answer(f"SELECT key FROM plain WHERE {condition}", parameters) == expected, (condition, parameters)
         found += isinstance(expected, tuple) and bool(expected[0])

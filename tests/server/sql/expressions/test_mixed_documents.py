@@ -94,6 +94,10 @@ def queries(chance, stored):
     limit = chance.choice(["2026-01-31 12:00", "2026-01-31T11:30:00Z", "2026-01-31T23:30:00Z"])
     in_time = keys_where(lambda one: (at := time_of(one.get("at"))) is not None and test(at, time_of(limit)))
     yield Query(select(f"at {sign} ?"), [limit], in_time)
+    # times are sorted as strings, unless the query is refused for that
+    as_text = sorted(in_time, key=lambda key: (stored[key]["at"], key))
+    if sign != "=":
+        yield Query(f"SELECT key FROM d WHERE at {sign} ? ORDER BY at, key LIMIT 3", [limit], as_text[:3], True)
 
     def finds_key(one):
         found = one.get("q")

@@ -138,7 +138,7 @@ def test_a_large_scan_is_vectorised(con, planners, monkeypatch, grows_later):
         ("SELECT total FROM sales WHERE id = ?::integer", "x"),
         ("SELECT buyer, total FROM sales WHERE id > ? GROUP BY buyer", 3),
         ("SELECT absent FROM documents WHERE key = ?", "a"),
-        ("SELECT n FROM documents WHERE n = ?", "1"),
+        ("SELECT n FROM documents WHERE n > ?", "one"),
         ("INSERT INTO sales VALUES (?, 1, 1)", 3),
         ("UPDATE sales SET id = id + 1 WHERE id = ?", 3),
     ],

@@ -23,7 +23,6 @@ class Target(Protocol):
     """The left side of an assignment, as ``planning.assignment_targets`` describes it."""
 
     column: str
-    field: Any
     path: Path
     rest: list[str | int | pb.Expression]
     in_item: Path | None
@@ -61,7 +60,7 @@ class AssignmentCheck:
         self._dotted = [(at, _as_member(step)) for at, step in enumerate(target.path) if resembles_path(step)]
         self._of_document: list[Absent] = []
         self._of_item: list[Absent] = []
-        may_skip = skips_absent and target.holds_json and target.field is None
+        may_skip = skips_absent and target.holds_json
         for start, steps in absent.causes(value) if value is not None and may_skip else ():
             if start.op == pb.OP_ITEM:
                 self._of_item.append(Absent(number, target.pattern, (start.name, *steps)))

@@ -46,7 +46,7 @@ def picture(con):
         "DROP TYPE state CASCADE",
         "CREATE SCHEMA more; CREATE TYPE more.kind AS ENUM ('a'); ALTER TABLE jobs ADD kind more.kind",
         "ALTER TYPE state RENAME TO old; CREATE TYPE state AS ENUM ('done', 'new'); "
-        "ALTER TABLE jobs ALTER state TYPE state USING state::text::state; DROP TYPE old",
+        "ALTER TABLE jobs ALTER state DROP DEFAULT, ALTER state TYPE state USING state::text::state; DROP TYPE old",
         "CREATE TEMP TABLE ids AS SELECT 1 AS id; DELETE FROM jobs WHERE id IN (SELECT id FROM ids)",
     ],
 )
@@ -106,7 +106,7 @@ def test_rows_come_back_with_the_present_label(con, accident):
         "SELECT unnest(array_agg(state)) FROM jobs",
         "SELECT CASE id WHEN 1 THEN state ELSE 'done' END FROM jobs",
         "SELECT first_value(state) OVER (PARTITION BY id) FROM jobs",
-        "SELECT past[0]::state FROM (SELECT ARRAY[state]::state[] AS past FROM jobs)",
+        "SELECT past[1]::state FROM (SELECT ARRAY[state]::state[] AS past FROM jobs)",
     ],
 )
 def test_kvqls_own_rules_keep_the_order(con, query):
