@@ -246,8 +246,7 @@ def test_the_hint_names_the_filter() -> None:
     with pytest.raises(errors.ProgrammingError) as caught:
         aggregate("sum", ["a"])
     assert caught.value.hint == (
-        "cast the argument, as in TRY_CAST(x AS numeric), or exclude other types with "
-        "FILTER (WHERE typeof(x) IN ('INTEGER', 'DECIMAL', 'FLOAT'))"
+        "use TRY_CAST(x AS numeric), which converts numeric strings and skips the other values"
     )
 
 

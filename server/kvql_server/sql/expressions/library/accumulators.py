@@ -11,7 +11,6 @@ from kvql.errors import Error
 from kvql.values import Json
 from kvql_server.sql.expressions.library import arrays
 from kvql_server.sql.expressions.library.lengths import check_length, text_length, total_length
-from kvql_server.sql.expressions.library.operators import is_non_numeric_string
 from kvql_server.sql.expressions.library.ordering import group_key, order_key
 from kvql_server.sql.expressions.library.signatures import no_function
 
@@ -55,9 +54,9 @@ class Accumulator(ABC):
             cast, test = "x::text", "= 'TEXT'"
         elif self._name in ("bool_and", "bool_or", "every", "count_if", "countif"):
             cast, test = "x::boolean", "= 'BOOLEAN'"
-        else:
-            cast = "TRY_CAST(x AS numeric)" if any(map(is_non_numeric_string, arguments)) else "x::numeric"
-            test = "IN ('INTEGER', 'DECIMAL', 'FLOAT')"
+        else:  # a filter on the type would also drop the strings that spell numbers
+            hint = "use TRY_CAST(x AS numeric), which converts numeric strings and skips the other values"
+            return no_function(self._name, arguments, hint)
         # typeof works for fields and columns too, whereas key.type describes the whole value.
         hint = f"cast the argument, as in {cast}, or exclude other types with FILTER (WHERE typeof(x) {test})"
         return no_function(self._name, arguments, hint)

@@ -253,17 +253,6 @@ def boolean(value: Any) -> bool | None:
 # ── arithmetic ────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def is_non_numeric_string(value: Any) -> bool:
-    """Return whether a value is a string that can't be cast to a number."""
-    if type(value) is not str:
-        return False
-    try:
-        float(value)
-    except ValueError:
-        return True
-    return False
-
-
 def no_operator(operator: str, *operands: Any) -> Error:
     types = f" {operator} ".join(type_of(operand).name for operand in operands)
     shown = types if len(operands) > 1 else f"{operator} {types}"
@@ -276,7 +265,7 @@ def no_operator(operator: str, *operands: Any) -> Error:
     else:
         target = "INTEGER"
     hint = f"you might need an explicit cast: CAST(… AS {target})"
-    if target == "DECIMAL" and not kinds.isdisjoint(NUMBERS) and any(map(is_non_numeric_string, operands)):
+    if target == "DECIMAL" and not kinds.isdisjoint(NUMBERS):
         hint = "use TRY_CAST(… AS DECIMAL), which returns NULL for a string that isn't a number"
     elif operator == "||" and Json in kinds:
         hint = "to append a value to an array, put it in brackets: || [5]"

@@ -42,7 +42,6 @@ def in_old_formats(old: Any, new: Any, written: Container[Any]) -> Any:
         return [in_old_formats(before, item, written) for before, item in zip(old, new, strict=True)]
     if type(old) is type(new) is str and new not in written:
         fixed = _FIXED.fullmatch(old)
-        usual = fixed and _USUAL.fullmatch(new)
-        if usual:
+        if fixed and (usual := _USUAL.fullmatch(new)):
             return usual[1] + (usual[2] or ".000000") + (fixed[1] or "")
     return new
