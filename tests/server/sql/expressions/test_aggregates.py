@@ -242,7 +242,7 @@ def test_refusals(name: str, values: list[Any], code: str, message: str) -> None
     assert (caught.value.sqlstate, caught.value.message) == (code, message)
 
 
-def test_the_hint_names_the_filter() -> None:
+def test_the_hint_suggests_try_cast() -> None:
     with pytest.raises(errors.ProgrammingError) as caught:
         aggregate("sum", ["a"])
     assert caught.value.hint == (
