@@ -93,6 +93,7 @@ class AsyncAttempts(Generic[C]):
             self._connection._undoings = []
             if not self._statement.read_only:
                 self._open_block = OpenBlock(self._connection)
+                self._connection._note_block(self._open_block, is_outermost=self._savepoint is None)
         except (Exception, KeyboardInterrupt):  # sync: except BaseException:
             await self._abandon()
             raise
@@ -101,7 +102,7 @@ class AsyncAttempts(Generic[C]):
     async def _abandon(self) -> None:
         """Roll back after the exception of a signal handler. Otherwise later statements would join the transaction."""
         if self._open_block is not None:
-            self._open_block.connection = None
+            self._open_block.connection = self._open_block.generator = None
         if self._connection is not None:
             with contextlib.suppress(Error):
                 await self._end(False)
@@ -111,7 +112,7 @@ class AsyncAttempts(Generic[C]):
     ) -> None:
         try:
             if self._open_block is not None:
-                self._open_block.connection = None
+                self._open_block.connection = self._open_block.generator = None
             await self._end_and_report(kind is None)
         except Error as failure:
             self._suggest_retries(failure)
@@ -154,7 +155,7 @@ class AsyncAttempts(Generic[C]):
                 if well:
                     raise _aborted()
         finally:  # until the transaction has ended, a signal handler's blocks belong to it
-            connection._is_in_block = False
+            vars(connection).update(_is_in_block=False, _exclusive_block=None)
 
     async def _commit(self, connection: AsyncConnection) -> None:
         """Commit the transaction. If this fails and the transaction is still open, roll it back.

@@ -14,7 +14,7 @@ from kvql._sync.transaction import Attempts
 from kvql._sync.watch import Watch
 from kvql.changes import Changes, of_table, summed
 from kvql.client.lane import TransactionState, is_write
-from kvql.client.open_blocks import BLOCKS, Places, check_write
+from kvql.client.open_blocks import BLOCKS, OpenBlock, Places, check_write
 from kvql.client.parse_cache import GET, GET_TEXT
 from kvql.client.rows import Rows
 from kvql.client.sync import Client
@@ -77,6 +77,11 @@ class Connection:
     _places: Places = frozenset()
     _guarded: Places = frozenset()
     """See ``open_blocks`` for these two."""
+    _exclusive_block: OpenBlock | None = None
+    """The open block, if the writes of other tasks and threads must stay out of it."""
+    _is_blocking: ClassVar[bool] = True
+    _has_met_generator = False
+    """Whether a generator in a loop has ever entered a block, so that each write has to be checked."""
     _undoings: list[Callable[[], None]] | None = None
     """Inside a block of ``transaction``: the functions that it calls if it rolls back."""
 
@@ -134,7 +139,9 @@ class Connection:
 
     def _reset(self, *, autocommit: bool, isolation_level: str | None) -> None:
         """Undo the settings of the last user of a pooled connection. No transaction may be open."""
-        vars(self).update(_autocommit=autocommit, _isolation_level="", _is_in_block=False, row_factory=None)
+        vars(self).update(
+            _autocommit=autocommit, _isolation_level="", _is_in_block=False, _exclusive_block=None, row_factory=None
+        )
         if self._guarded:
             self._guarded = frozenset()
         self._client.claims = self._first_claims
@@ -300,7 +307,8 @@ class Connection:
         client = self._client
         if self._before_statement is not None:
             self._before_statement(self)
-        if self._guarded and BLOCKS.get():
+        is_stranger = self._exclusive_block is not None and self._exclusive_block not in BLOCKS.get()
+        if is_stranger or ((self._guarded or self._has_met_generator) and BLOCKS.get()):
             self._check_covered(statement)
         if self._autocommit or client.transaction_state != "none":
             return client.run(statement, parameters, timeout, key=key)
@@ -313,12 +321,29 @@ class Connection:
         return client.run(parsed, parameters, timeout, source, key)
 
     def _check_covered(self, statement: str | ast.Statement | None = None) -> None:
-        """Refuse a write inside another connection's block. Without ``statement``, the caller is about to write."""
+        """Refuse a write that doesn't belong in an open block. Without ``statement``, the caller is about to write."""
         try:
+            self._check_own_block()
             check_write(self._guarded, [self])
         except Error:
             if statement is None or is_write(self._client.read(statement)[0]):
                 raise
+
+    def _note_block(self, block: OpenBlock, *, is_outermost: bool) -> None:
+        """Prepare the checks for a new block. A dict's connection is guarded, and the dict keeps its tasks apart."""
+        self._has_met_generator |= block.generator is not None
+        if is_outermost and self._is_blocking and self._autocommit and not (self._guarded or block.is_lent):
+            self._exclusive_block = block
+
+    def _check_own_block(self) -> None:
+        """Raise 25001 if the open block belongs to another task or thread."""
+        block = self._exclusive_block
+        if block and block.connection and block not in BLOCKS.get() and self.transaction_state != "none":
+            raise errors.error(
+                errors.ACTIVE_TRANSACTION,
+                "this connection is inside a transaction() block of another task or thread",
+                hint="give each task or thread its own connection, for example from a ConnectionPool, or use kvql.aio",
+            )
 
     def _kvql_ensure_begun(self, begin: ast.Begin, timeout: float | None = None, *, is_block: bool = False) -> bool:
         """Begin a transaction unless one is open, and return whether this call has begun it.
@@ -511,13 +536,16 @@ class Connection:
         wait up to 20 seconds for the write lock first, which avoids conflicts.
 
         Inside the block, a write through a dict on the same store raises an error (25001), unless the connection was
-        borrowed from that dict. Caches aren't affected.
+        borrowed from that dict. Caches aren't affected. With autocommit, you get the same error for a write from a task
+        or thread that hasn't inherited the block's context. If a generator yields inside the block, the loop over that
+        generator can't write either, because leaving the loop early would roll its writes back.
         """
         self._check_open()
         return Attempts(self._begin, retries=retries, read_only=read_only)
 
     def _begin(self, statement: ast.Begin) -> tuple[Connection, ast.Name | None]:
         """Begin a transaction, or set a savepoint if one is open. Return the connection and the savepoint's name."""
+        self._check_own_block()
         if self._client._lane.transaction == "open" and self._has_only_read:
             if not statement.read_only:
                 self._is_in_block = True  # the earlier reads stay in the transaction, so that they are still checked

@@ -93,9 +93,11 @@ def check_plain(value: Any, encode: Coder, decode: Coder) -> None:
         return
     if type(value) is dict or type(value) is list:
         try:
-            marshal.dumps(value)  # the fastest way to tell that it only contains built-in types, which are exact
-            return
-        except ValueError:
+            # This is the fastest way to tell that it only contains built-in types, which are exact.
+            # The comparison catches NumPy's values, which marshal turns into bytes.
+            if marshal.loads(marshal.dumps(value)) == value:
+                return
+        except (TypeError, ValueError):
             pass
     if type(value) not in _EXACT:
         from kvql.mapping.round_trip import check_round_trip

@@ -1,0 +1,148 @@
+"""A write never joins a block by accident, because that block could roll it back without an error."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, contextmanager, suppress
+from contextvars import copy_context
+
+import pytest
+
+import kvql
+import kvql.aio
+
+WRITES = {
+    "execute": lambda con: con.execute("UPSERT other 1"),
+    "executemany": lambda con: con.executemany("UPSERT other ?", [[1]]),
+    "executescript": lambda con: con.executescript("UPSERT other 1; UPSERT more 2"),
+    "transaction": lambda con: con.transaction().run(WRITES["execute"]),
+}
+
+
+@pytest.fixture
+def con():
+    with kvql.connect(":memory:", autocommit=True) as made:
+        yield made
+
+
+@pytest.fixture
+def store():
+    with kvql.open(":memory:") as made:
+        yield made
+
+
+def in_thread(function, *arguments):
+    with ThreadPoolExecutor(1) as executor:
+        return executor.submit(function, *arguments).result()
+
+
+def yield_in_block(owner):
+    with owner.transaction():
+        yield
+
+
+@pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
+def test_another_thread_cannot_write_in_the_block_of_a_connection(con, write):
+    with con.transaction():
+        con.execute("PUT own 1")
+        with pytest.raises(kvql.Error, match="another task or thread"):
+            in_thread(write, con)
+    assert (con.get("own"), con.get("other")) == (1, None)
+    in_thread(write, con)
+    assert con.get("other") == 1
+
+
+async def test_another_task_cannot_write_in_the_block_of_a_connection(con):
+    async def write(key):
+        con.execute("PUT ? 1", [key])
+
+    other = asyncio.create_task(write("other"))
+    with con.transaction():
+        await asyncio.create_task(write("child"))
+        with pytest.raises(kvql.Error, match="another task or thread"):
+            await other
+    assert (con.get("child"), con.get("other")) == (1, None)
+
+
+def test_a_block_can_be_passed_to_a_thread_on_purpose(con):
+    with con.transaction():
+        in_thread(copy_context().run, con.execute, "PUT a 1")
+    dependency = yield_in_block(con)  # FastAPI runs each step of a dependency in a separate context
+    in_thread(next, dependency)
+    in_thread(con.execute, "PUT b 2")
+    in_thread(next, dependency, None)
+    assert (con.get("a"), con.get("b")) == (1, 2)
+
+
+@pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
+def test_a_loop_cannot_write_in_the_block_of_its_generator(con, write):
+    with pytest.raises(kvql.Error, match="generator has yielded"):
+        for _ in yield_in_block(con):
+            write(con)
+    write(con)
+    assert con.get("other") == 1
+
+
+def test_only_the_generator_can_write_in_its_block(store):
+    def steps():
+        with contextmanager(yield_in_block)(store):
+            for number in range(20):
+                store["own"] = number
+                yield number
+
+    def outer():
+        yield from steps()
+
+    for number in outer():
+        assert store["own"] == number
+        with pytest.raises(kvql.Error, match="generator has yielded"):
+            store["other"] = 1
+    assert store == {"own": 19}
+
+
+def test_a_context_manager_in_a_generator_can_write(store):
+    def steps():
+        for key in "ab":
+            with contextmanager(yield_in_block)(store):
+                store[key] = 1
+            yield key
+
+    for key in steps():
+        store[key] += 1
+    assert store == {"a": 2, "b": 2}
+
+
+async def test_a_write_stays_out_of_an_abandoned_asynchronous_generator():
+    async with kvql.aio.open(":memory:") as store:
+        ended = asyncio.Event()
+
+        @asynccontextmanager
+        async def block():
+            try:
+                async with store.transaction():
+                    yield
+            finally:
+                ended.set()
+
+        async def steps():
+            async with block():
+                await asyncio.gather(store.set("own", 1), store.set("child", 1))
+                yield
+
+        with suppress(KeyError):
+            async for _ in steps():
+                assert await store.count() == 2
+                raise KeyError
+        with pytest.raises(kvql.Error, match="generator has yielded"):
+            await store.set("other", 1)
+        await ended.wait()
+        async with block():
+            await store.set("later", 1)
+        assert [pair async for pair in store.items()] == [("later", 1)]
+
+
+def test_a_numpy_value_in_a_document_comes_back_equal_or_is_refused(store):
+    numpy = pytest.importorskip("numpy")
+    with pytest.raises(kvql.DataError, match="would be read back"):
+        store["a"] = {"day": numpy.datetime64("2020-01-01")}
+    store["a"] = [numpy.int64(3), numpy.float32(0.5)]
+    assert store == {"a": [3, 0.5]}
