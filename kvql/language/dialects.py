@@ -240,7 +240,7 @@ class _FrozenPostgres(_Postgres):
 
 DOCUMENTS: Final[Dialect] = _Documents()
 FROZEN_POSTGRES: Final[Dialect] = _FrozenPostgres()
-"""The rules of a view that an earlier release has created on the PostgreSQL port. They only differ for documents."""
+"""The rules of a definition that an earlier release has created on the PostgreSQL port. They differ for documents."""
 
 
 class _Own(Dialect):
@@ -267,6 +267,11 @@ def dialect_of(flagged: _Flagged) -> Dialect:
     if flagged.postgres:
         return POSTGRES
     return FROZEN if flagged.frozen_rules else KVQL
+
+
+def evaluation_dialect(part: _Flagged) -> Dialect:
+    """Return the dialect in which a stored column, index or constraint is computed."""
+    return FROZEN_POSTGRES if part.postgres and part.frozen_rules else dialect_of(part)
 
 
 def by_pragma(name: str) -> Dialect:

@@ -179,3 +179,9 @@ def test_explain_names_an_old_index_that_a_rebuild_would_make_usable(con):
     con.executescript(f"DROP INDEX large; {create}")
     assert con.execute(f"EXPLAIN {query}").fetchone()[1].startswith("index main")
     assert con.execute(query).fetchall() == [("a",), ("b",)]
+
+
+def test_an_old_index_that_compares_a_date_with_a_time_of_day_is_not_used(con):
+    con.executescript("""PRAGMA rules = kvql_0_10; CREATE TABLE days (id int PRIMARY KEY, d date, x int);
+        CREATE INDEX ON days (x) WHERE d >= '2026-01-01 10:00'; INSERT INTO days VALUES (1, '2026-01-01', 1)""")
+    assert con.execute("SELECT id FROM days WHERE x = 1 AND d >= '2026-01-01 10:00'").fetchall() == [(1,)]

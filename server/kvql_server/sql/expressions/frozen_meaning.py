@@ -65,7 +65,7 @@ def is_neutral(stored: str, fields: tuple[Field, ...], target: Field | None = No
     """Return whether both sets of rules surely give an expression the same result. ``target`` is the column that gets
     the result of a default or a generated expression."""
     try:
-        family = reduced(tree_of(decoded(stored)), partial(_family, Scope("", fields)))
+        family: str | None = reduced(tree_of(decoded(stored)), partial(_family, Scope("", fields)))
     except Error:  # a name is not one of the table
         return False
     if target is None or family is None:
@@ -95,7 +95,8 @@ def _family(scope: Scope, node: Node, operands: Sequence[str | None]) -> str | N
     if op in (pb.OP_AND, pb.OP_OR, pb.OP_NOT):
         return _BOOLEAN if families <= {_BOOLEAN, _FIELD} else None
     if op in _TESTS:
-        return _BOOLEAN if _are_compared_alike(families) else None
+        is_alike = _are_compared_alike(families) and not _compares_date_with_clock(scope, node)
+        return _BOOLEAN if is_alike else None
     if op in _ARITHMETIC or node.name == "abs":
         return _NUMBER if families == {_NUMBER} else None
     if op == pb.OP_CONCAT or node.name == "coalesce":
@@ -108,6 +109,13 @@ def _are_compared_alike(families: set[str | None]) -> bool:
         return families <= {_FIELD, _WORD, _BOOLEAN}
     typed = families - {_WORD, _QUOTED}
     return len(typed) == 1 and typed.isdisjoint((_JSON, _OTHER))
+
+
+def _compares_date_with_clock(scope: Scope, node: Node) -> bool:
+    """Return whether a ``date`` column meets a string with a time of day, which today's rules cut off."""
+    columns = [scope.find(one.parts).declared for one in node.children if one.op == pb.OP_COLUMN]
+    has_date = any(field is not None and named(field.type).name == "date" for field in columns)
+    return has_date and any(one.op == pb.OP_CONSTANT and ":" in str(one.value) for one in node.children)
 
 
 def _of_constant(value: object) -> str | None:

@@ -20,7 +20,7 @@ import msgspec
 
 from kvql import __version__
 from kvql.errors import Error
-from kvql.language.dialects import FROZEN, dialect_of
+from kvql.language.dialects import FROZEN, evaluation_dialect
 from kvql.language.names import VALUE, exact, short
 from kvql.values import EPOCH, Json, Type, display, to_interval_micros
 from kvql.values.sql_types import named
@@ -72,7 +72,7 @@ _NEGATED: Final = {code: 0x21 + 0x7E - code for code in range(0x21, 0x7F)}
 @lru_cache(maxsize=1024)
 def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion | None = None) -> Definition:
     """Return what the engine must know of an index. ``fields`` and ``conversion`` are those of the namespace."""
-    dialect = dialect_of(index)
+    dialect = evaluation_dialect(index)
     converted = {(field.name,): field.type for field in fields if named(field.type).stored in CONVERTED}
     sortable = {(field.name,): convert for field in fields if (convert := sortable_terms(field))}
     formulas = {at: formula for at, formula in enumerate(map(formula_in, index.paths)) if formula}

@@ -78,6 +78,8 @@ class Slot:
     """The expression that computes the values, unless it contains a subquery."""
     is_from_documents: bool = False
     """Whether the values are computed from documents, files or reports rather than from declared columns alone."""
+    is_key: bool = False
+    """Whether the values are the keys of one namespace, as they are read from it."""
 
     @property
     def code(self) -> str:

@@ -20,7 +20,8 @@ from kvql_server.sql.expressions.library.surprises import BOTH, NUMBER, NUMERIC_
 from kvql_server.sql.expressions.library.type_mismatch_detection import time_of
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Batches, Context
-from kvql_server.sql.operators.batches import Batch, Vector
+from kvql_server.sql.operators.batches import Batch
+from kvql_server.sql.vectors.base import Vector
 
 _KEPT_MAX: Final = 100_000
 """The number of rows that a check keeps. With more rows, it refuses any column that has the suspicious kinds."""

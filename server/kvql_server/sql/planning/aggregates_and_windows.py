@@ -55,7 +55,7 @@ from kvql_server.sql.operators.filter_limit_distinct import Filter
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Count, Given, Once, Scan
 from kvql_server.sql.operators.windows import End, Frame, Window
-from kvql_server.sql.planning import functional_dependencies, spelling_checks
+from kvql_server.sql.planning import functional_dependencies
 from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.names import Names, Nest, Pairs
 from kvql_server.sql.planning.plan_builder import Flow
@@ -205,11 +205,13 @@ def _read_only_extremes(flow: Flow, source: Operator, calls: list[Call]) -> list
 
 def _add_aggregate(flow: Flow, groups: _Groups, slots: Sequence[Slot], source: Operator, *, is_whole: bool) -> None:
     """Group the rows by ``slots``. ``source`` has the rows before keys and arguments are computed."""
+    from kvql_server.sql.planning import spelling_checks
+
     aggregate = Aggregate(
         flow.last, [*groups.number, *slots], groups.calls, groups.carried, is_whole=is_whole, outer=groups.outer
     )
     for call in [one for one in groups.calls if one.arguments]:
-        aggregate.checks += spelling_checks.of_extreme(flow.context, call, call.arguments[0], aggregate.keys)
+        aggregate.checks += spelling_checks.of_extreme(flow.context, call, aggregate.keys)
     flow.last = aggregate
     if groups.outer is None:
         _push_down(source, groups.keys, aggregate)

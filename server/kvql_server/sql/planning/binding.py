@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from decimal import Decimal
 from typing import Any, Final
 
 from kvql import errors
@@ -17,7 +18,7 @@ from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import view_dialect_boundaries, whole_rows
 from kvql_server.sql.expressions.binder import cast_of
 from kvql_server.sql.expressions.calls import unknown
-from kvql_server.sql.expressions.code_fragments import EVERY, IN_PUBLIC, OR_FIELD, malformed
+from kvql_server.sql.expressions.code_fragments import EVERY, IN_PUBLIC, NEGATED, OR_FIELD, malformed
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.environment import Rules
@@ -225,6 +226,10 @@ class Binder:
             from kvql_server.sql.planning import document_operands
 
             node = document_operands.with_json_meaning(self._nodes, node)
+        halves = _halves_of_mixed_list(node) if step.op == pb.OP_IN else ()
+        if halves and self._rules_of(node).dialect.reads_spelt_values:
+            tests = [self._node(replace(node, step=_step_with(step, one), children=one), names) for one in halves]
+            return self._nodes.joined(pb.OP_AND if step.flags & NEGATED else pb.OP_OR, tests)
         if step.op in _MAY_HAVE_KEY and _compares_stored(node) and self._rules_of(node).dialect.reads_spelt_values:
             from kvql_server.sql.planning import key_operands
 
@@ -266,6 +271,21 @@ class Binder:
         if is_membership and rows.value.variants is not None and column.reference is not None and column.slots:
             rows.value.sought = column
             rows.identity = self._nodes.of_both(rows, column)
+
+
+def _halves_of_mixed_list(node: Node) -> list[list[Node]]:
+    """Split ``field IN (…)`` if its list has numbers and other items, because only a number converts the field."""
+    subject, *items = node.children
+    if subject.reference is None or subject.reference.found.declared is not None:
+        return []
+    numbers = [one for one in items if one.op == pb.OP_CONSTANT and one.value_type in (int, Decimal, float)]
+    others = [one for one in items if one.op != pb.OP_CONSTANT or one.value_type not in (int, Decimal, float)]
+    is_mixed = numbers and any(one.op != pb.OP_CONSTANT or one.value_type is str for one in others)
+    return [[subject, *numbers], [subject, *others]] if is_mixed else []
+
+
+def _step_with(step: pb.Step, operands: list[Node]) -> pb.Step:
+    return pb.Step(op=step.op, flags=step.flags, arity=len(operands) - 1)
 
 
 def _compares_stored(node: Node) -> bool:

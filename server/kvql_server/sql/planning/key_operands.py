@@ -42,6 +42,8 @@ def _conversion_for(context: Context, slot: Slot | None) -> Conversion | None:
         return None
     while slot.origin is not None:
         slot = slot.origin.slot
+    if context.builder.padded_keys and not slot.is_key:
+        return None  # WITH or UNION may have passed on the padded keys of a table, so a number is refused later
     pad = context.builder.padded_keys.get(slot.code)
     return as_key if pad is None else partial(as_key, pad=pad)
 

@@ -173,6 +173,7 @@ class Pairs(Member):
         self.scope = Scope("", fields, history=table.is_history, nullable=nullable, members=table.of_members)
         self.scope.has_large_hashes = table.has_large_hashes
         context.builder.scope.sources += (name,)
+        self.keys.is_key = True
         if table.record.keyed:
             from kvql_server.request.key_rule import padded, padded_column
 

@@ -17,14 +17,7 @@ from kvql_server.sql.operators.joins import HashJoin, Join
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import OneRow, Scan
 from kvql_server.sql.operators.subqueries import Apply
-from kvql_server.sql.planning import (
-    access,
-    aggregates_and_windows,
-    functional_dependencies,
-    paging,
-    predicate_pushdown,
-    spelling_checks,
-)
+from kvql_server.sql.planning import access, aggregates_and_windows, functional_dependencies, paging, predicate_pushdown
 from kvql_server.sql.planning.clauses import Clauses, Order
 from kvql_server.sql.planning.joining import Joiner
 from kvql_server.sql.planning.plan_builder import Flow
@@ -208,6 +201,8 @@ def _sort(flow: Flow, clauses: Clauses, slots: Sequence[Slot], ties: Sequence[So
     count = command.limit + command.offset if has_limit and command.HasField("limit") else 0
     sort = Sort(flow.last, [*keys, *ties], count or None, reverses_ties=not clauses.is_grouped and scan.has_pairs)
     sort.command = command if count else None
+    from kvql_server.sql.planning import spelling_checks
+
     sort.checks = spelling_checks.of_sort(flow.context, clauses, slots)
     sort.reads |= {check.slot for check in sort.checks}
     flow.last = sort

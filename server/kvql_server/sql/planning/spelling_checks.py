@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from decimal import Decimal
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -17,6 +17,14 @@ if TYPE_CHECKING:
     from kvql_server.sql.operators.base import Context
     from kvql_server.sql.operators.mixed_values import MixedValues
     from kvql_server.sql.planning.clauses import Clauses
+
+_ARITHMETIC: Final = (pb.OP_ADD, pb.OP_SUBTRACT, pb.OP_MULTIPLY, pb.OP_DIVIDE, pb.OP_NEGATE)
+_NUMERIC_TYPES: Final = ("int", "integer", "bigint", "smallint", "numeric", "decimal", "float", "float8", "real")
+_EXTREMES: Final = {
+    **dict.fromkeys(("min", "arg_min", "argmin", "min_by"), "min"),
+    **dict.fromkeys(("max", "arg_max", "argmax", "max_by"), "max"),
+}
+"""The aggregates that look for an extreme of their last argument."""
 
 
 def _is_checked(context: Context, slot: Slot) -> bool:
@@ -45,13 +53,24 @@ def _constants_beside(subject: Node, conditions: Sequence[Node]) -> list[object]
         is_comparison = node.op in COMPARISONS or node.op in (pb.OP_IN, pb.OP_BETWEEN)
         if is_comparison and any(one.identity == subject.identity for one in node.children):
             constants += [one.peek() for one in node.children if one.op == pb.OP_CONSTANT]
+            constants += [0 for one in node.children if is_written_number(one)]  # only its type matters
     return constants
 
 
-def of_extreme(context: Context, call: Call, slot: Slot, groups: Sequence[Slot] = ()) -> list[MixedValues]:
-    """Return the check for an aggregate whose argument is in ``slot``, if it is ``min`` or ``max`` and needs one."""
-    if call.name not in ("min", "max") or call.condition is not None or not _is_checked(context, slot):
+def is_written_number(node: Node) -> bool:
+    """Return whether an expression is a number, or arithmetic on numbers such as ``2 + 3`` and ``5::int``."""
+    if node.op == pb.OP_CONSTANT:
+        return node.value_type in (int, Decimal, float)
+    is_numeric = node.op in _ARITHMETIC or (node.op == pb.OP_CAST and node.name.lower() in _NUMERIC_TYPES)
+    return is_numeric and all(map(is_written_number, node.children))
+
+
+def of_extreme(context: Context, call: Call, groups: Sequence[Slot] = ()) -> list[MixedValues]:
+    """Return the check for an aggregate, if it looks for a minimum or a maximum and needs one."""
+    if call.name not in _EXTREMES or not _is_checked(context, call.arguments[-1]):
         return []
     from kvql_server.sql.operators import mixed_values
 
-    return [mixed_values.of_extreme(call.name, slot, context.name_in_hint(call.node.children[0]), groups)]
+    name = context.name_in_hint(call.node.children[len(call.arguments) - 1])
+    groups = [*groups, call.condition] if call.condition else groups  # FILTER splits each group in two
+    return [mixed_values.of_extreme(_EXTREMES[call.name], call.arguments[-1], name, groups)]

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 
 from kvql.errors import Error
-from kvql.language.dialects import Dialect, dialect_of
+from kvql.language.dialects import Dialect, evaluation_dialect
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -57,7 +57,7 @@ def of_indexes(
     forms = Forms(Scope("", record.fields))
     found: dict[TypedNode, tuple[str, ...]] = {}
     for index, path in [(one, own) for one in indexes for own in one.paths if formula_in(own)]:
-        formula = _formula(formula_in(path), record.fields, dialect_of(index), rules)
+        formula = _formula(formula_in(path), record.fields, evaluation_dialect(index), rules)
         if formula is None:
             continue
         has_same_rules = formula.ignores_rules or rules == Rules(rules.dialect)

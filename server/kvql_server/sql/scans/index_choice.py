@@ -9,7 +9,7 @@ from math import inf, prod
 from operator import eq, itemgetter
 from typing import Any, Final
 
-from kvql.language.dialects import dialect_of
+from kvql.language.dialects import evaluation_dialect
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -402,7 +402,7 @@ def _usable(
     def is_complete(index: Index) -> bool:
         if not partial_indexes.holds(index.condition, record.fields, where.rules, known):
             return False
-        return partial_indexes.keeps_meaning(index.condition, record.fields, dialect_of(index), where.rules)
+        return partial_indexes.keeps_meaning(index.condition, record.fields, evaluation_dialect(index), where.rules)
 
     # under NULLS NOT DISTINCT, NULL has another term than a search would have
     valued = {one.path for one in found if one.operator == pb.OP_EQ}

@@ -8,7 +8,7 @@ from threading import get_ident
 from typing import Any, Final, NamedTuple, Protocol
 
 from kvql.errors import Error
-from kvql.language.dialects import dialect_of
+from kvql.language.dialects import evaluation_dialect
 from kvql.values import Json
 from kvql_server.catalog.records import CHECK, Constraint, Field, Namespace
 from kvql_server.sql.expressions import Builder, Scope
@@ -41,7 +41,7 @@ def _compiled(table: str, expression: str, fields: tuple[Field, ...], rules: Rul
 
 def check(table: str, fields: tuple[Field, ...], constraint: Constraint, value: Json, zone: str) -> None:
     """Raise 23514 if a CHECK is false for a row, in the zone of the session."""
-    rules = stored_rules(dialect_of(constraint), zone)
+    rules = stored_rules(evaluation_dialect(constraint), zone)
     if _compiled(table, constraint.check, fields, rules, get_ident())(None, _Row(value)) is False:
         raise violations.failed_check(table, constraint, list(map(json_python(value).get, constraint.columns)))
 
@@ -75,9 +75,9 @@ def generator(table: str, fields: tuple[Field, ...], field: Field, zone: str) ->
 
 @lru_cache(maxsize=1024)
 def _generator(table: str, fields: tuple[Field, ...], field: Field, zone: str, _thread: int) -> Generator:
-    builder = Builder(Scope(table, fields), 0, _STEPS_MAX, rules=Rules(dialect_of(field)))
+    builder = Builder(Scope(table, fields), 0, _STEPS_MAX, rules=Rules(evaluation_dialect(field)))
     item = builder.program(decoded(field.generated), 0)
-    builder.rules = rules = stored_rules(dialect_of(field), zone)
+    builder.rules = rules = stored_rules(evaluation_dialect(field), zone)
     function = builder.compiled(builder.for_field(item, field).code)
     reads = frozenset(path[0] for _, path in builder.paths if path)
     return Generator(lambda row: assigned(field, function(None, _Row(row)), rules), reads)

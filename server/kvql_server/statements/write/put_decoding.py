@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.language.names import exact, short
+from kvql.language.names import CLOCKS, exact, short
 from kvql.protocol.codec import JSON, decode_values, in_parts
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, literal
@@ -189,8 +189,13 @@ def reads_old(command: pb.WriteCommand) -> bool:
 
 def keeps_expiry(call: Call, command: pb.WriteCommand, value: Any) -> bool:
     """Return whether an UPSERT changes an existing pair instead of replacing it, as an increment without TTL does."""
-    is_edit = command.mode == UPSERT and type(value) is pb.Expression and names_columns(value)
-    return is_edit and not command.ttl_ms and call.dialect.writes_only_what_is_named
+    if command.mode != UPSERT or command.ttl_ms or type(value) is not pb.Expression:
+        return False
+    from kvql_server.sql.expressions.decoding import nodes_with
+
+    names = [node.parts[0].lower() for node in nodes_with(value, (pb.OP_COLUMN,))]
+    reads_value = any(name != "key" and name not in CLOCKS for name in names)
+    return reads_value and call.dialect.writes_only_what_is_named
 
 
 def type_change_error(call: Call, run: Run, at: int, old: Any) -> Error | None:

@@ -91,6 +91,8 @@ def queries(chance, stored):
         )
 
     yield Query(select("p = ?"), [text], keys_where(equals))
+    is_listed = keys_where(lambda one: equals(one) or number_of(one.get("p")) == exact)
+    yield Query(select("p IN (?, ?)"), [text, number], is_listed)
     limit = chance.choice(["2026-01-31 12:00", "2026-01-31T11:30:00Z", "2026-01-31T23:30:00Z"])
     in_time = keys_where(lambda one: (at := time_of(one.get("at"))) is not None and test(at, time_of(limit)))
     yield Query(select(f"at {sign} ?"), [limit], in_time)
@@ -165,7 +167,37 @@ def test_every_engine_gives_the_expected_rows(server_of, engine):
 def test_a_sort_that_would_disagree_with_its_filter_is_refused():
     with kvql.connect(":memory:", autocommit=True) as con:
         con.execute('PUT a {"p": "10"}, b {"p": "9"}, c {"p": 20}')
-        for text in ("SELECT key WHERE p > 5 ORDER BY p", "SELECT max(p)"):
+        for text in (
+            "SELECT key WHERE p > 5 ORDER BY p",
+            "SELECT key WHERE p > 2 + 3::int ORDER BY p",
+            "SELECT max(p)",
+            "SELECT max(p) FILTER (WHERE key <> 'a')",
+            "SELECT arg_max(key, p)",
+        ):
             assert answer(con, Query(text, [], [])) == REFUSED
         cast = Query("SELECT key WHERE p > 5 ORDER BY TRY_CAST(p AS numeric)", [], [])
         assert answer(con, cast) == ["b", "a", "c"]
+
+
+def test_a_number_never_misses_the_padded_key_of_a_table():
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.executescript('CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (7); PUT o1 {"buyer": 7}')
+        for text in (
+            "WITH u AS (SELECT key FROM t) SELECT key FROM main WHERE buyer NOT IN (SELECT key FROM u)",
+            "SELECT key FROM main WHERE buyer NOT IN (SELECT key FROM t UNION ALL SELECT key FROM t)",
+            "SELECT key FROM main WHERE buyer NOT IN (SELECT key FROM (SELECT key FROM t LIMIT 5) s)",
+        ):
+            assert answer(con, Query(text, [], [])) in ([], REFUSED), text
+
+
+@pytest.mark.parametrize("rules", ["kvql", "postgres"])
+def test_documents_have_one_meaning_on_both_ports(rules):
+    expected = {
+        "SELECT x / 2 FROM (SELECT q AS x FROM main) s": [(3.5,)],
+        "SELECT key FROM main WHERE price = ANY (ARRAY[9.99])": [("a",)],
+        "SELECT key FROM main WHERE price > 2 + 3": [("a",)],
+        "SELECT key FROM main WHERE price IN (9.99, s)": [("a",)],
+    }
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute('PUT a {"q": 7, "price": "9.99", "s": "x"}')
+        assert {one: con.executescript(f"PRAGMA rules = {rules}; {one}").fetchall() for one in expected} == expected

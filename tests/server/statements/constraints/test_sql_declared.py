@@ -14,7 +14,7 @@ import kvql
 import kvql.aio
 from tests.servers import ADMIN, PASSWORDS, Server
 
-TYPES = ("TEXT", "VARCHAR(3)", "INTEGER", "NUMERIC(5, 2)", "DECIMAL", "FLOAT", "BOOLEAN", "TIMESTAMP", "BYTES", "JSON")
+TYPES = ("TEXT", "VARCHAR(3)", "BIGINT", "NUMERIC(5, 2)", "DECIMAL", "FLOAT", "BOOLEAN", "TIMESTAMP", "BYTES", "JSON")
 VALUES: tuple[Any, ...] = (
     None, True, False, 0, 1, -7, 2**63 - 1, 2**63, Decimal("1.5"), Decimal("2.50"), Decimal("2.505"),
     Decimal("999.995"), Decimal("123456.7"), Decimal("-0.001"), "", "ab", "abcd", "5", "5.5", "x5", "true", "maybe",

@@ -98,6 +98,7 @@ def test_a_bulk_commit_restores_equal_rows(tmp_path, monkeypatch):
         forget_definitions()
         with kvql.connect(tmp_path, autocommit=True) as con:
             con.executescript("""
+                PRAGMA rules = kvql_0_10;
                 CREATE TABLE t (id int PRIMARY KEY, v char(4) UNIQUE);
                 INSERT INTO t VALUES (0, '1 '), (-1, '2 ');
                 INSERT INTO t SELECT g, g::text FROM generate_series(1, 60) g""")
@@ -119,6 +120,7 @@ def test_a_corrected_parent_takes_only_its_own_children(tmp_path, constraint):
         forget_definitions()
         with kvql.connect(tmp_path, autocommit=True) as con:
             con.executescript(f"""
+                PRAGMA rules = kvql_0_10;
                 CREATE TABLE t (id int, v char(4) {constraint});
                 CREATE TABLE child (id int, v char(4) REFERENCES t (v) ON UPDATE CASCADE);
                 INSERT INTO t VALUES (1, 'a'), (2, 'a '); INSERT INTO child SELECT * FROM t""")

@@ -29,7 +29,7 @@ def test_an_increment_keeps_its_expiry(con, in_transaction):
         assert (con.get("n"), expiry(con, "n")) == (count, before)
     con.execute("UPSERT n (value + 1) TTL 2h")
     assert expiry(con, "n") > before
-    con.execute("UPSERT n 0")
+    con.execute("UPSERT n (key || current_date)")
     assert expiry(con, "n") is None
 
 
@@ -59,6 +59,11 @@ def test_the_frozen_rules_keep_their_results(con):
         ("SET i.q = i.q * 2 FOR i IN items END", {"items": [{"q": 1}, {}]}, {"items": [{"q": 2}, {}]}),
         ("SET at = at + 1h", {"at": "2026-01-01T10:00:00.000000"}, {"at": "2026-01-01T11:00:00.000000"}),
         ("SET at = at + 1h", {"at": "2026-01-01T10:00:00.000000Z"}, {"at": "2026-01-01T11:00:00.000000Z"}),
+        (
+            "SET was = at, at = at + 1h",
+            {"at": "2026-01-01T10:00:00.000000"},
+            {"at": "2026-01-01T11:00:00.000000", "was": "2026-01-01T10:00:00.000000"},
+        ),
         ("SET at = at + 1h", {"at": "2026-01-01T10:00:00Z"}, {"at": "2026-01-01T11:00:00Z"}),
     ],
 )

@@ -332,8 +332,7 @@ class Assignments:
                     continue
                 path = target.path
                 if new is UNCHANGED:
-                    if path and document is None:
-                        document = self._decoded(key, value, path)
+                    self.new_fields.look(json_python(entry.value))
                     continue
                 if target.rest:
                     new, *rest = new
@@ -352,7 +351,9 @@ class Assignments:
                     expires_at = end_of(target.column, new, self._now)
                 else:
                     if document is None:
-                        document = self._decoded(key, value, path)
+                        document = _document(key, value, path)
+                        if self.new_fields.missing:
+                            self.new_fields.look(document)
                     if target.is_in_json and not self._rules.dialect.has_json_scalars:
                         _forget_json_null(document, path[0])
                     elif target.is_in_json:
@@ -383,12 +384,6 @@ class Assignments:
         if may_slip and type(entry.value) is Json:
             self._count_slips([entry], [values])
         return value, expires_at
-
-    def _decoded(self, key: str, value: Any, path: Path) -> Any:
-        document = _document(key, value, path)
-        if self.new_fields.missing:
-            self.new_fields.look(document)
-        return document
 
     @cached_property
     def _slip_checks(self) -> list[AssignmentCheck]:
@@ -482,7 +477,9 @@ class Assignments:
         if self._sets_declared or MAY_HOLD_TIME.isdisjoint(map(type, chain.from_iterable(rows))):
             return False
         olds = [entry.value for entry in entries]
-        return self._rules.dialect.writes_only_what_is_named and have_lost_formats(olds, values)
+        # another assignment may have copied the old time, so then the new values show nothing
+        compared = values if len(self.targets) == 1 else ()
+        return self._rules.dialect.writes_only_what_is_named and have_lost_formats(olds, compared)
 
     def _member(self, field: Field | None, value: Any) -> Any:
         if field is None:
