@@ -24,6 +24,7 @@ _CLOCK: Final = (
 _TIME: Final = rf"(?:(?P<gap>,?[ T]+){_CLOCK}(?P<zone> ?(?:Z|UTC|GMT|[-+][0-9]{{2}}(?::?[0-9]{{2}})?))?)?"
 _WEEKDAY: Final = "(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]{0,6},? )?"
 _DAY: Final = "(?P<day>[0-9]{1,2})"
+_ORDINAL: Final = rf"{_DAY}(?:st|nd|rd|th|\.)?"
 _NAME: Final = r"(?P<name>[a-z]{3,9})\.?"
 _YEAR: Final = "(?P<year>[0-9]{4}|[0-9]{2})"
 _YEAR_FIRST, _YEAR_LAST, _DAY_AND_NAME, _NAME_AND_DAY, _ONLY_CLOCK = [
@@ -32,8 +33,8 @@ _YEAR_FIRST, _YEAR_LAST, _DAY_AND_NAME, _NAME_AND_DAY, _ONLY_CLOCK = [
         # without a time, 2026.01.31 may be a version
         rf"(?P<year>[1-9][0-9]{{3}})(?P<mark>[-/]|\.(?=.*:))(?P<month>[0-9]{{1,2}})(?P=mark){_DAY}{_TIME}",
         rf"(?P<first>[0-9]{{1,2}})(?P<mark>[-/.])(?P<second>[0-9]{{1,2}})(?P=mark){_YEAR}{_TIME}",
-        rf"{_WEEKDAY}{_DAY}[- /]{_NAME}[- /]{_YEAR}{_TIME}",
-        rf"{_WEEKDAY}{_NAME} {_DAY},? {_YEAR}{_TIME}",
+        rf"{_WEEKDAY}{_ORDINAL}[- /]{_NAME}[- /]{_YEAR}{_TIME}",
+        rf"{_WEEKDAY}{_NAME} {_ORDINAL},? {_YEAR}{_TIME}",
         _CLOCK,
     )
 ]

@@ -11,7 +11,8 @@ from typing import Final
 from kvql.files.options import Options
 from kvql.files.readers.blocks import Row, as_columns, is_blank, length
 from kvql.language.names import KEY
-from kvql.values.texts import NULL_MARKERS
+from kvql.values.date_texts import parts_of
+from kvql.values.texts import DASHES, NULL_MARKERS
 
 SAMPLE_ROWS: Final = 100
 _TITLE_ROWS_MAX: Final = 50
@@ -19,6 +20,7 @@ _SHAPES: Final = re.compile(
     r"\s*(?:(?P<date>\d{1,4}[-/.]\d\d?[-/.]\d{1,4}(?:[ T][\d:.+Z-]+)?)|(?P<number>[-+]?[.,]?\d[\d.,]*(?:[eE][-+]?\d+)?)"
     r"|(?P<boolean>(?i:true|false))|(?P<address>\S+@\S+\.\w+|https?://\S+))\s*"
 )
+_MONEY: Final = r"[-+( ]*(?:[$€£¥₹] ?[-(]?[0-9][0-9.,]*|[0-9][0-9.,]*\s?[$€£¥₹])\)?"
 _UNIT: Final = (
     r"[(\[].*[)\]]|[-=]{2,}|"
     r"(?:in )?(?:[%‰$€£¥#]|°[CFK]?|deg ?[CF]?|degrees?|EUR|USD|GBP|CHF|JPY|pp[mb]|pcs|percent|mph|rpm"
@@ -36,6 +38,12 @@ def _is_year(cell: str) -> bool:
     return re.fullmatch("(?:18|19|20)[0-9][0-9]|2100", cell) is not None
 
 
+def _is_formatted(cell: str) -> bool:
+    """Return whether a cell is an amount of money, or a date with the name of its month."""
+    cell = cell.strip()
+    return len(cell) < 50 and (re.fullmatch(_MONEY, cell) is not None or "name" in (parts_of(cell) or ()))
+
+
 def names_key(row: Row, key_names: Collection[str]) -> bool:
     return any(cell.strip() in key_names for cell in row.cells)
 
@@ -48,8 +56,10 @@ def is_header(first: Row, below: Sequence[Row]) -> bool:
         shapes = Counter(filter(None, map(shape, column))).most_common(1)
         own = shape(cell)
         if shapes and shapes[0][0] != "text" and own:
-            if own != shapes[0][0] and cell.strip().upper() not in ("NA", "NULL", "\\N", "#N/A", "N/A"):
+            if own != shapes[0][0] and cell.strip().upper() not in ("NA", "NULL", "\\N", "#N/A", "N/A", *DASHES):
                 return True
+            alike = True
+        elif _is_formatted(cell) and any(map(_is_formatted, column)):
             alike = True
     # years and the numbers 0, 1, 2 are frequent as names
     numbers = [int(cell) for cell in first.cells if cell.isascii() and cell.isdigit() and len(cell) < 5]

@@ -22,9 +22,14 @@ _TOTAL: Final = r"(?:sub-?)?total(?:s|e|es|t)?|totaal|(?:zwischen|gesamt|end)?su
 _WORDS: Final = rf"{_TOTAL}|sum|suma|summa|somme|soma|overall|razem|celkem|toplam|итого|всего|[合总總小][计計]|합계|all"
 _STEMS: Final = ("tota", "sum", "som", "gesamt", "overall", "razem", "celkem", "toplam", "all")
 """Each of these words in ASCII contains one of them."""
-_OF_WHAT: Final = r"g[eé]n?[eé]?ral|amount|costs?|expenses|income|revenue|sales|(?:for|of|all) .*|\(.*"
+_OF_WHAT: Final = (
+    r"g[eé]n?[eé]?ral|amount|assets|budget|costs?|due|expenditures?|expenses|hours|income|paid|population|revenue"
+    r"|sales|spending|value|(?:for|of|all) .*|\(.*"
+)
 _LABEL: Final = rf"(?i)\W*(?:(?:.* )?(?:{_TOTAL})(?: (?:{_OF_WHAT}))?|sub-?total .*|all [a-z]+s|{_WORDS})\W*"
 """Matches a cell that can hardly be anything else."""
+_LOOSE_LABEL: Final = rf"(?i)\W*(?:grand )?(?:{_TOTAL})\b"
+"""Matches the start of a cell such as ``Total 2025``. It may be a name, so several sums must agree."""
 _AMOUNT: Final = r"[^\w.,]*[0-9][0-9.,'\s]*\W*"
 _OUTER_ROWS: Final = 200
 """A file with totals has one among so many rows at its start or its end."""
@@ -34,6 +39,10 @@ _COLUMNS_MAX: Final = 8
 
 def _is_amount(cell: str) -> bool:
     return len(cell) < 50 and re.fullmatch(_AMOUNT, cell) is not None
+
+
+def _is_loose_label(cell: str) -> bool:
+    return re.match(_LOOSE_LABEL, cell) is not None
 
 
 def labelled(block: Block, width: int) -> list[int]:
@@ -105,11 +114,11 @@ def _agreeing(blocks: Iterator[Block], width: int, columns: Sequence[int]) -> Ro
 
 
 def unlabelled(last: Block, width: int, done: int, blocks: Callable[[], Iterator[Block]]) -> int | None:
-    """Return the index of the last row if it has nothing but the sums of its columns. ``done`` rows precede
-    the block."""
+    """Return the index of the last row if it has nothing but the sums of its columns, and perhaps a label such as
+    ``Total 2025``. ``done`` rows precede the block."""
     at = len(last) - 1
     cells = [column[0] for column in map(last.only([at]).column, range(width))]
-    columns = [column for column, cell in enumerate(cells) if not is_blank(cell)]
+    columns = [column for column, cell in enumerate(cells) if not (is_blank(cell) or _is_loose_label(cell))]
     if not columns or 0 in columns or done + at < 2 or not all(_is_amount(cells[one]) for one in columns):
         return None
     sums, count = _Sums(columns[:_COLUMNS_MAX]), done + at
@@ -117,7 +126,8 @@ def unlabelled(last: Block, width: int, done: int, blocks: Callable[[], Iterator
         some = block if len(block) <= count else block.only(range(count))
         sums.add({column: some.joined(column) for column in columns[:_COLUMNS_MAX]}, len(some))
         count -= len(some)
-    return at if sums.matches(cells) >= min(2, len(columns)) else None
+    needed = 2 if any(map(_is_loose_label, cells)) else min(2, len(columns))
+    return at if sums.matches(cells) >= needed else None
 
 
 def _numbers(cells: str, mark: str) -> Sequence[str]:

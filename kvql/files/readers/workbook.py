@@ -41,6 +41,7 @@ _CELL: Final = re.compile(
 """Matches a cell that has more than a style, with its column and row if it names them."""
 _ROW: Final = re.compile(rb"""\br\s*=\s*["']([0-9]{1,10})""")
 _OF_ODS: Final = re.compile(rb"<(/?)(?:\w+:)?(table|table-row|(?:covered-)?table-cell)(\s[^<>]*)?>")
+_FRACTION: Final = re.compile("-?[0-9]+[.,][0-9]+(?:[eE][-+]?[0-9]+)?")
 _REPEATED: Final = re.compile(rb"""-repeated\s*=\s*["']([0-9]{1,18})""")
 
 
@@ -62,6 +63,8 @@ class Sheet:
             hint = f"save the sheet as CSV, or {install_hint('python-calamine')}"
             raise errors.error(errors.NOT_SUPPORTED, message, hint=hint) from None
         self._source, self._mark = source, options.decimal or "."
+        self.marks: dict[int, str] = {}
+        """The decimal marks of the columns that have their own. Stored numbers must be spelled with them."""
         try:
             with open(path, "rb") as file, calamine.CalamineWorkbook.from_filelike(file) as book:
                 names = [one.name for one in book.sheets_metadata if one.typ == calamine.SheetTypeEnum.WorkSheet]
@@ -127,6 +130,9 @@ class Sheet:
                 cells = [SheetText(one) if type(one) is str else _text(one, self._mark) for one in values]
                 for at, cell in self._exact.get(line, {}).items():
                     cells[at - left] = cell
+                for at, mark in self.marks.items():
+                    if type(cells[at]) is str and _FRACTION.fullmatch(cells[at]):
+                        cells[at] = cells[at].replace(self._mark, mark)
                 yield (row := Row(line, re.sub(f"[\r\n{EMPTY_TEXT}]+", " ", "\t".join(cells)), cells))
                 self._filled = {change: row for change in changes if change is not None} | self._filled
 

@@ -14,6 +14,7 @@ _GROUPING: Final = "[ '’\xa0\u202f\u2009]"
 _WHOLE: Final = "(?:0|[1-9][0-9]*)"
 _FIRST: Final = "[1-9][0-9]{0,2}"
 _EXPONENT: Final = "[eE][-+]?[0-9]{1,9}"
+_INDIAN: Final = "[1-9][0-9]?(?:,[0-9]{2})+,[0-9]{3}"
 _PLAIN_EXPONENT_MAX: Final = 30
 
 
@@ -52,8 +53,8 @@ _PATTERNS: Final = {
     Spelling.DOT_THREE: rf"{_FIRST}\.[0-9]{{3}}",
     Spelling.COMMA_THREE: f"{_FIRST},[0-9]{{3}}",
     Spelling.DOTS: rf"{_FIRST}(?:\.[0-9]{{3}}){{2,}}",
-    Spelling.COMMAS: f"{_FIRST}(?:,[0-9]{{3}}){{2,}}",
-    Spelling.POINT: _with_mark(r"\.", ","),
+    Spelling.COMMAS: f"{_FIRST}(?:,[0-9]{{3}}){{2,}}|{_INDIAN}",
+    Spelling.POINT: _with_mark(r"\.", ",") + rf"|{_INDIAN}\.[0-9]+",
     Spelling.COMMA: _with_mark(",", r"\."),
 }
 _NUMBER: Final = re.compile(
@@ -70,11 +71,17 @@ NEEDS: Final = {Spelling.POINT: ".", Spelling.COMMAS: ".", Spelling.COMMA: ",", 
 
 are_plain: Final = re.compile(r"(?:(?:-?(?:[1-9][0-9]{0,99}+|0)(?:\.[0-9]{1,30}|(?!))?+|(?!))?+\n|(?!))*+").fullmatch
 """Matches cells, each followed by LF, that are empty or numbers as JSON writes them."""
-_UNIT: Final = r"(?:US|[ACR]|AU|CA|NZ|HK)?\$|[€£¥₹₩₽₺₪₫₴₱฿%]|USD|EUR|GBP|CHF|JPY|CAD|AUD|zł|Kč|kr"
+_UNIT: Final = (
+    r"(?:US|[ACRS]|AU|CA|NZ|HK|MX)?\$|[€£¥₹₩₽₺₪₫₴₱฿%]|zł|Kč|kr\.|kr"
+    "|USD|EUR|GBP|CHF|JPY|CAD|AUD|NZD|SEK|NOK|DKK|PLN|CZK|HUF|RON|RUB|CNY|HKD|SGD|INR|KRW|BRL|MXN|ZAR"
+)
 _WITH_UNIT: Final = re.compile(
-    rf"(?P<sign>[-+−(]?)(?:(?!%)(?P<before>{_UNIT})(?<![A-Zkr])[{SPACES}]*|(?P<code>{_UNIT})(?<!%)[{SPACES}]+)?"
-    rf"(?P<inner>[-−(]?)(?P<number>[0-9.,](?:[0-9.,'’{SPACES}]*[0-9])?)[{SPACES}]?(?P<after>{_UNIT})?(?P<end>\)?)"
+    rf"(?P<sign>[-+−–(]?)[{SPACES}]?"
+    rf"(?:(?!%)(?P<before>{_UNIT})(?<![A-Zkr])[{SPACES}]*|(?P<code>{_UNIT})(?<!%)[{SPACES}]+)?"
+    rf"(?P<inner>[-−–(]?)(?P<number>[0-9.,](?:[0-9.,'’{SPACES}]*[0-9])?)(?:[.,]--?|(?P<minus>-))?"
+    rf"[{SPACES}]?(?P<after>{_UNIT})?(?P<end>\)?)"
 ).fullmatch
+_AS_MINUS: Final = str.maketrans("(–", "--", "+")
 _ODD_LINE: Final = r"(?m)^(?!-?(?:[1-9][0-9]*+|0)(?:\.[0-9]++|(?!))?+$).+"
 
 
@@ -115,15 +122,18 @@ def as_json(cell: str, mark: str) -> str | None:
 
 
 def without_unit(cell: str) -> tuple[str, str]:
-    """Return the number and the unit of a cell such as ``$12.50``, ``(3 €)`` or ``12%``. Other cells have no unit."""
+    """Return the number and the unit of a cell such as ``$12.50``, ``(3 €)`` or ``12%``.
+
+    The accountants' ``(7.25)`` and ``7.25-`` become ``-7.25``, even without a unit. Other cells are returned unchanged.
+    """
     found = _WITH_UNIT(cell) if len(cell) < 100 else None
     units = [unit for unit in found.group("before", "code", "after") if unit] if found else []
-    if found is None or len(units) != 1:
+    if found is None or len(units) > 1:
         return cell, ""
-    sign = found["sign"] + found["inner"]
+    sign = found["sign"] + found["inner"] + (found["minus"] or "")
     if len(sign) > 1 or (sign == "(") != bool(found["end"]):
         return cell, ""
-    return sign.replace("(", "-").replace("+", "") + found["number"], units[0]
+    return sign.translate(_AS_MINUS) + found["number"], "".join(units)
 
 
 def plain_lines(lines: str, mark: str, unit: str) -> str | None:

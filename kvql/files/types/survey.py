@@ -37,6 +37,9 @@ _is_placeholder: Final = re.compile(
     r"|unknown|missing|pending|suppressed|withheld|not (?:available|applicable|known|reported)|no data"
 ).fullmatch
 """Matches what people write instead of a number. However many there are, they don't show that a column is text."""
+_is_near_number: Final = re.compile(r"[<>≤≥~]=? ?[0-9][0-9.,]*%?|\([0-9,]+\)|[0-9]+[-.]|[-+–] [0-9][0-9., ]*").fullmatch
+"""Matches cells such as ``<5``, ``12.``, ``(1)`` and ``(3,4)``, which may stand for numbers. Like placeholders,
+they don't show that a column is text."""
 _is_code: Final = re.compile(r"0[0-9]+|[0-9]+(?:[- /][0-9]+){2,}").fullmatch
 _is_identifier: Final = re.compile(r"[A-Z][-A-Z0-9./ ]*[0-9][A-Z]?|[0-9]+[AC-FH-JLN-SU-Z]").fullmatch
 """Matches cells such as ``PC 17599`` and ``85123A``, but not ``12K`` or ``5 kg``."""
@@ -82,6 +85,8 @@ class _Counts:
     is_plain: bool = True
     """Whether all cells are empty, or numbers as JSON writes them."""
     has_negative: bool = False
+    starts: set[str] = field(default_factory=set)
+    """The first characters of the numbers that have no unit."""
     has_empty_text: bool = False
     has_empty_quotes: bool = False
     has_formulas: bool = False
@@ -311,7 +316,10 @@ class Survey:
         if seen.rules.convert is not None and seen.rules.convert(cell) is not None:
             return _CONVERTED, None
         number, unit = (cell, "") if (spelling := numbers.spelling(cell)) else numbers.without_unit(cell)
-        if spelling is not None or (unit and (spelling := numbers.spelling(number))):
+        if spelling is None and number != cell and not _is_near_number(cell):
+            spelling = numbers.spelling(number)
+        if spelling is not None:
+            seen.starts.add("" if unit else cell[0])
             seen.has_negative |= number[0] in "-−"
             return _PLUS if number[0] == "+" and spelling in (Spelling.WHOLE, Spelling.CODE) else spelling, unit
         return self._sort_of_text(written, cell, seen), None
@@ -327,7 +335,7 @@ class Survey:
             except Error:
                 return _TEXT
             return _JSON
-        return _PLACEHOLDER if _is_placeholder(cell) else _TEXT
+        return _PLACEHOLDER if _is_placeholder(cell) or _is_near_number(cell) else _TEXT
 
     # ── deciding ──────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -411,6 +419,10 @@ class Survey:
                 hint = "to keep the text, " + add_option("types", "text", name)
                 hint += "; to drop the units, " + add_option("types", "decimal", name)
                 return self._undecided(Undecided(name, cause, hint))
+            if {"(", "-"} <= seen.starts:  # the parentheses may enclose standard errors, for example
+                hint = "if parentheses also mean a negative number, " + add_option("types", "decimal", name)
+                cause = "some numbers have a minus sign, and others are in parentheses"
+                return self._undecided(Undecided(name, cause, hint + "; " + self._text_hint(name)))
             if cause := self._unclear_mark(seen, mark):
                 return self._undecided(Undecided(name, cause, self._which_mark(name, seen), is_spelling=True))
             if name.lower() in self._options.as_strings:
@@ -574,6 +586,10 @@ class Survey:
                 hint = "if it is a number, " + add_option("types", "decimal", name) + "; " + self._text_hint(name)
             elif unclear_mark:
                 hint = also_with(hint, clauses_in(self._which_mark(name, seen))[:1])
+            elif seen.odd_cells and all(
+                numbers.as_json(numbers.without_unit(one)[0], mark or ".") for one in seen.odd_cells
+            ):
+                hint = "to read such cells as numbers, " + add_option("types", "decimal", name) + "; " + hint
             return Undecided(name, cause, hint, is_spelling=bool(unclear_mark))
         cause = unclear_mark or f"{seen.example(sorts - numeric)} may be a list or a number"
         if not unclear_mark and sorts & numeric - {Spelling.WHOLE}:

@@ -48,7 +48,7 @@ class TableRows:
         if form == formats.XLSX:
             from kvql.files.readers.workbook import Sheet
 
-            grid = Sheet(source, options, findings)
+            grid = sheet = Sheet(source, options, findings)
             options = replace(options, escape_formulas=False)
         elif options.cells:
             from kvql.files.readers.copied import Copied
@@ -62,6 +62,9 @@ class TableRows:
         self._source, self._declared = source, declared
         self._grid = grid
         self._table = table = Table(grid, options, findings, names_in(key))
+        if form == formats.XLSX:
+            marks = [options.for_column(name, table.names).decimal for name in table.names]
+            sheet.marks = {at: mark for at, mark in enumerate(marks) if mark and mark != options.decimal}
         findings.has_lines = True
         if grid.delimiter:
             findings.is_export = table.names[0] == KEY and _EXPORTED(source.head()) is not None

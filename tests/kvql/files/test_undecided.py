@@ -120,6 +120,7 @@ def test_codes_are_not_matched_with_numbers(run):
         "Total,3\na,1\nb,2",
         "a,1\nA subtotal,1\nb,2\nB subtotal,2\nGrand total,3",
         "a,1\nb,2\nAll,3",
+        "a,1\nb,2\nTotal spending,3",
     ],
 )
 def test_a_total_needs_the_option(run, rows):
@@ -191,3 +192,67 @@ def test_a_table_comes_back_unchanged(load, run, form, source):
     tables = f"CREATE TABLE s {columns}; CREATE TABLE t {columns}"
     load.con.executescript(f"PRAGMA rules = postgres; {tables}; INSERT INTO s VALUES {rows}")
     assert run(f"EXPORT {source} TO 'a.{form}'", f"IMPORT FROM 'a.{form}' INTO t", "FROM t") == run("FROM s")
+
+
+def column(cells):
+    return "item;n\n" + "".join(f"x;{cell}\n" for cell in cells)
+
+
+@pytest.mark.parametrize(
+    ("cells", "numbers"),
+    [
+        (["- $220.00", "+ $1,150.00", "$9.00"], ["-220", "1150", "9"]),
+        (["(1,200.00)", "(4.50)", "9.00"], ["-1200", "-4.5", "9"]),
+        (["12,00-", "1.135,00-", "9,00"], ["-12", "-1135", "9"]),
+        (["–5.0", "–120.5", "9.0"], ["-5", "-120.5", "9"]),
+        (["12,-", "135,-", "9,50"], ["12", "135", "9.5"]),
+        (["9,00 SEK", "120,00 SEK"], ["9", "120"]),
+        (["9,00 kr.", "1.120,00 kr."], ["9", "1120"]),
+        (["1,23,456", "12,34,567.50"], ["123456", "1234567.5"]),
+    ],
+)
+def test_the_amounts_of_banks_and_accountants_are_numbers(run, cells, numbers):
+    rows = [(Decimal(number),) for number in numbers]
+    assert run("SELECT n FROM 'a.csv'", a_csv=column(cells)) == rows
+    assert run("IMPORT FROM 'a.csv' INTO t", "SELECT n FROM t ORDER BY key") == rows
+
+
+@pytest.mark.parametrize(
+    ("cells", "total"),
+    [
+        (["<5", "<5", "<5", "9", "120"], 129),
+        (["(12)", "(135)", "(4)", "9"], -142),
+        (["12.", "135.", "9.", "4.5"], Decimal("160.5")),
+        (["-0.25", "(0.50)", "1.00"], Decimal("0.25")),
+    ],
+)
+def test_cells_that_are_almost_numbers_do_not_make_a_column_text(run, cells, total):
+    error = refusal(run, "SELECT max(n) FROM 'a.csv'", a_csv=column(cells))
+    assert error.reason == "undecided_column"
+    assert run(f"SELECT sum(n) FROM 'a.csv' {first_options(error)}") == [(total,)]
+
+
+@pytest.mark.parametrize("cells", [["(1)", "(2)"], ["(1,2)", "(3,4)"], ["+ 49 170 123"], ["5-9", "85-", "<5"]])
+def test_labels_with_digits_stay_text(run, cells):
+    assert run("SELECT n FROM 'a.csv' ORDER BY n", a_csv=column(cells)) == [(cell,) for cell in cells]
+
+
+@pytest.mark.parametrize("cells", [["$5.00", "$120.00"], ["5 Jan 2026", "3 Dec 2025"], ["-", "120"]])
+def test_a_first_row_of_data_is_not_taken_for_the_header(run, cells):
+    assert run("SELECT count(*) FROM 'a.csv'", a_csv=f"Tea,{cells[0]}\nRice,{cells[1]}\n") == [(2,)]
+
+
+def test_a_total_with_any_label_needs_the_option_if_several_sums_agree(run):
+    error = refusal(run, "SELECT sum(n) FROM 'a.csv'", a_csv="name,n,m\na,1,10\nb,2,20\nTotal 2025,3,30\n")
+    assert run(f"SELECT sum(n) FROM 'a.csv' {first_options(error)}") == [(3,)]
+
+
+@pytest.mark.parametrize("days", [("January 5th, 2026", "March 21st, 2025"), ("5. Jan 2026", "9. Dec 2025")])
+def test_dates_with_ordinal_days_sort_chronologically(run, days):
+    assert run("SELECT max(n) FROM 'a.csv'", a_csv=column(days)) == [days[:1]]
+
+
+@pytest.mark.parametrize("default", ["2000-01-01", "1/1/2000"])
+def test_dates_with_a_default_sort_chronologically(run, default):
+    query = f"SELECT coalesce(n, '{default}') FROM 'a.csv' ORDER BY 1"
+    assert run(query, a_csv=column(["1/15/2026", "", "12/3/2025"])) == [(default,), ("12/3/2025",), ("1/15/2026",)]

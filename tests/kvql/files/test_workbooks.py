@@ -149,3 +149,10 @@ def open_document(repeats: int) -> bytes:
 def test_open_document(load: Importer) -> None:
     assert load(open_document(1), name="a.ods").values == [{"n": 7}]
     assert "54001 the sheet has too many cells (the limit is" in load.fails(open_document(10_000), name="a.ods")
+
+
+@pytest.mark.parametrize("option", ['{"n": ","}', "','"])
+def test_a_decimal_comma_does_not_change_stored_numbers(load: Importer, option: str) -> None:
+    book = workbook(One={"A1": "key", "B1": "n", "A2": "a", "B2": "1,5", "A3": "b", "B3": 2.125})
+    pairs = load(book, f"WITH (decimal = {option})", "a.xlsx").pairs
+    assert pairs == {"a": {"n": Decimal("1.5")}, "b": {"n": Decimal("2.125")}}

@@ -98,6 +98,11 @@ def of_alternatives(builder: Builder, items: Sequence[Item]) -> OperandType | No
         return None
     texts = [item.known for item in items if item.is_given and item.kind is str and item.known is not None]
     either = united([item.type for item in items if not (item.is_given and item.kind is str)])
+    if texts and either.times is not None and either.has_written_times:
+        from kvql.values import date_texts
+
+        are_times = partial(date_texts.are_times, form=date_texts.TimeForm(*either.times))
+        return either if builder.constants.derive(are_times, *texts).value else None
     if not texts or either.declared is None:
         return None
     return either if builder.constants.derive(partial(_are_values, types.of(either.declared)), *texts).value else None
