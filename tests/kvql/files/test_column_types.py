@@ -3,7 +3,7 @@
 import re
 import subprocess
 import sys
-from datetime import UTC, datetime
+from datetime import date
 from decimal import Decimal
 
 import pytest
@@ -32,7 +32,7 @@ def test_a_typed_table_declares_each_column(con, tmp_path):
     types = ["text", "numeric", "integer", "bigint", "boolean", "date", "timestamp with time zone", "jsonb", "any"]
     assert list(declared(con, "t").values()) == types
     assert con.execute('SELECT "Unit Price" / 2, day FROM t ORDER BY 1').fetchall() == [
-        (Decimal("3.5"), datetime(2026, 1, 31, tzinfo=UTC)),
+        (Decimal("3.5"), date(2026, 1, 31)),
         (Decimal("3.75"), None),
     ]
 
@@ -190,6 +190,4 @@ def test_types_and_notices_cross_the_network(tmp_path, server):
             cursor = con.execute("UPDATE untyped SET id = 3 / (id / id * ?) WHERE zip = '01' RETURNING id", [2])
             assert cursor.fetchall() == [(1.5,)]
             assert con.execute("SELECT id FROM untyped WHERE zip = ?", [1]).fetchall() == []  # '01' is no number
-            with pytest.raises(kvql.ProgrammingError) as raised:
-                con.execute("SELECT id FROM untyped WHERE price = ?", ["7"])
-            assert raised.value.reason == Reason.STRING_COMPARED_WITH_NUMBER
+            assert con.execute("SELECT zip FROM untyped WHERE price = ?", ["7"]).fetchall() == [("01",)]

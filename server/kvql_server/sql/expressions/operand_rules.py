@@ -53,8 +53,6 @@ def are_for_documents(step: pb.Step, name: str, operands: Sequence[Item]) -> boo
         return True
     if name in _TEMPLATES or (op == pb.OP_ANY and _has_float_items(operands[-1])):
         return True
-    if op == pb.OP_TRY_CAST and operands[0].type.is_json:
-        return True  # PostgreSQL has no TRY_CAST, and its own cast of "10" to a number fails
     if op in _TESTS:
         mixes_floats = len({item.type.only is Type.FLOAT for item in values}) > 1
         return all(map(_is_plain, values)) and not (mixes_floats or all(item.is_constant for item in values))

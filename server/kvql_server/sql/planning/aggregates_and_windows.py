@@ -56,9 +56,8 @@ from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Count, Given, Once, Scan
 from kvql_server.sql.operators.windows import End, Frame, Window
 from kvql_server.sql.planning import functional_dependencies
-from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.names import Names, Nest, Pairs
-from kvql_server.sql.planning.plan_builder import Flow
+from kvql_server.sql.planning.plan_builder import Flow, refuse
 from kvql_server.sql.scans.pushdown import Pushed, is_copied
 
 _WITH_DISTANCES: Final = {"float4": "float8", "time": "interval"}

@@ -35,7 +35,6 @@ from kvql_server.sql.expressions.trees import (
     Node,
     blamed,
     mark_negated,
-    walk,
 )
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.subqueries import Subquery
@@ -54,18 +53,6 @@ _PARENTS: Final[dict[int, tuple[int, ...]]] = {
     pb.OP_SORT: (pb.OP_CALL, pb.OP_WINDOW),
     pb.OP_WINDOW: (pb.OP_CALL,),
     pb.OP_FRAME_END: (pb.OP_WINDOW,),
-}
-_REFUSED: Final = {
-    AGGREGATE: (errors.GROUPING, "aggregate functions"),
-    WINDOW: (errors.WINDOWING, "window functions"),
-    ROWS: (errors.NOT_SUPPORTED, "set-returning functions"),
-}
-_HINTS: Final = {
-    (AGGREGATE, "WHERE"): "use HAVING for conditions on aggregates",
-    (
-        WINDOW,
-        "WHERE",
-    ): "move the window function into a subquery: SELECT * FROM (SELECT …, rank() OVER (…) AS n FROM …) WHERE n = 1",
 }
 
 
@@ -366,24 +353,6 @@ def _kind(call: Node, *, takes_numbers: bool) -> int:
     # a view cannot make a statement take numbers, so its ``nextval`` can only fail, and must not run needlessly
     uses_sequence = function.changes_sequence or function.name in _READ_NUMBERS
     return VOLATILE if uses_sequence and not takes_numbers else VOLATILE | EFFECT
-
-
-def refuse(nodes: Sequence[Node], kinds: int, clause: str) -> None:
-    """Raise an error if the expressions contain nodes of these kinds, which the clause does not allow."""
-    for node in walk(nodes, lambda one: one.contains & kinds):
-        if node.kind & kinds:
-            sqlstate, what = _REFUSED[node.kind]
-            hint = _HINTS.get((node.kind, clause))
-            message = f"{what} are not allowed in {clause}"
-            if (node.kind, clause) == (ROWS, "WHERE"):
-                message = f"{node.name} returns rows and is not allowed in WHERE"
-                hint = (
-                    "call the function in FROM, or in a subquery: "
-                    f"EXISTS (SELECT 1 FROM {node.name}(…) AS item WHERE …)"
-                )
-                if node.name == "regexp_matches":  # in DuckDB, it returns a boolean
-                    hint = "to test for a match, use regexp_like(text, pattern)"
-            raise blamed(errors.error(sqlstate, message, hint=hint), node)
 
 
 class _Alias(NamedTuple):

@@ -29,10 +29,11 @@ from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, VOLATILE, 
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.filter_limit_distinct import Limit
 from kvql_server.sql.operators.sources import Scan
-from kvql_server.sql.planning.binding import Aliases, refuse
+from kvql_server.sql.planning.binding import Aliases
 from kvql_server.sql.planning.joining import Group, Joiner
 from kvql_server.sql.planning.names import Named, Names, Nest, Pairs
 from kvql_server.sql.planning.paging import Page
+from kvql_server.sql.planning.plan_builder import refuse
 from kvql_server.sql.planning.sources import From
 from kvql_server.sql.planning.table_opening import STATEMENT, Query
 

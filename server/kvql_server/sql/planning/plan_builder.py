@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, Protocol, cast
+from typing import Any, Final, Protocol, cast
 
 from kvql import errors
 from kvql.language.functions import takes
@@ -20,15 +20,56 @@ from kvql_server.sql.expressions.library.arrays import object_of, piece_of
 from kvql_server.sql.expressions.library.environment import OWN
 from kvql_server.sql.expressions.library.functions import RowFunction, Rows
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
-from kvql_server.sql.expressions.trees import ROWS, SUBQUERY, VOLATILE, Node, Slot, blamed, rebuilt, walk
+from kvql_server.sql.expressions.trees import (
+    AGGREGATE,
+    ROWS,
+    SUBQUERY,
+    VOLATILE,
+    WINDOW,
+    Node,
+    Slot,
+    blamed,
+    rebuilt,
+    walk,
+)
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.evaluation import Evaluator
 from kvql_server.sql.operators.filter_limit_distinct import Compute, Distinct, Filter
 from kvql_server.sql.operators.joins import Expand, Producer
 from kvql_server.sql.operators.sorting import SortKey
 from kvql_server.sql.operators.subqueries import Apply, Question, Subquery
-from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.conditional_subqueries import guards_in
+
+_REFUSED: Final = {
+    AGGREGATE: (errors.GROUPING, "aggregate functions"),
+    WINDOW: (errors.WINDOWING, "window functions"),
+    ROWS: (errors.NOT_SUPPORTED, "set-returning functions"),
+}
+_HINTS: Final = {
+    (AGGREGATE, "WHERE"): "use HAVING for conditions on aggregates",
+    (
+        WINDOW,
+        "WHERE",
+    ): "move the window function into a subquery: SELECT * FROM (SELECT …, rank() OVER (…) AS n FROM …) WHERE n = 1",
+}
+
+
+def refuse(nodes: Sequence[Node], kinds: int, clause: str) -> None:
+    """Raise an error if the expressions contain nodes of these kinds, which the clause does not allow."""
+    for node in walk(nodes, lambda one: one.contains & kinds):
+        if node.kind & kinds:
+            sqlstate, what = _REFUSED[node.kind]
+            hint = _HINTS.get((node.kind, clause))
+            message = f"{what} are not allowed in {clause}"
+            if (node.kind, clause) == (ROWS, "WHERE"):
+                message = f"{node.name} returns rows and is not allowed in WHERE"
+                hint = (
+                    "call the function in FROM, or in a subquery: "
+                    f"EXISTS (SELECT 1 FROM {node.name}(…) AS item WHERE …)"
+                )
+                if node.name == "regexp_matches":  # in DuckDB, it returns a boolean
+                    hint = "to test for a match, use regexp_like(text, pattern)"
+            raise blamed(errors.error(sqlstate, message, hint=hint), node)
 
 
 class QuestionPlanner(Protocol):

@@ -36,10 +36,9 @@ from kvql_server.sql.operators.sources import Shared as SharedRows
 from kvql_server.sql.operators.subqueries import LATERAL, Lateral, Subquery
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning import joining
-from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.joining import Group, Unit
 from kvql_server.sql.planning.names import Member, Named, Names, Nest, Pairs, Rows, Shared
-from kvql_server.sql.planning.plan_builder import Flow
+from kvql_server.sql.planning.plan_builder import Flow, refuse
 from kvql_server.sql.planning.table_opening import READ, Computed, Query, View, too_many
 from kvql_server.sql.planning.values_column_types import casts_in_rows
 

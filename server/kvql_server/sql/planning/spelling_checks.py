@@ -61,7 +61,7 @@ def is_written_number(node: Node) -> bool:
     """Return whether an expression is a number, or arithmetic on numbers such as ``2 + 3`` and ``5::int``."""
     if node.op == pb.OP_CONSTANT:
         return node.value_type in (int, Decimal, float)
-    is_numeric = node.op in _ARITHMETIC or (node.op == pb.OP_CAST and node.name.lower() in _NUMERIC_TYPES)
+    is_numeric = node.op in _ARITHMETIC or (node.is_cast and node.name.lower() in _NUMERIC_TYPES)
     return is_numeric and all(map(is_written_number, node.children))
 
 

@@ -39,8 +39,8 @@ from kvql_server.sql.expressions.trees import (
 )
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning.assignment_targets import Target
-from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.names import Member, Named, Names, Nest, Pairs
+from kvql_server.sql.planning.plan_builder import refuse
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import From
 from kvql_server.sql.planning.table_opening import STATEMENT, View

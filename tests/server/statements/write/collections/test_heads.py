@@ -67,7 +67,7 @@ def test_columns_return_when_the_large_hashes_are_gone(con):
     usual = con.execute(f"EXPLAIN {query}").fetchall()
     for _ in range(2):
         con.execute("INSERT MEMBERS (key, key.type, member, value) VALUES ('h', 'HASH', 'n', 1)")
-        with pytest.warns(match="large hash"):
+        with pytest.raises(kvql.ProgrammingError, match="large hash"):
             con.execute(query).fetchall()
         assert con.execute(f"EXPLAIN {query}").fetchall() != usual
         con.execute("DELETE h")

@@ -97,7 +97,7 @@ def test_repeated_statements_keep_their_notices(con):
         for text in ("GET ?", "SELECT key, value WHERE key = ?"):
             assert not con.execute(text, ["plain"]).notices
             assert [one.sqlstate for one in con.execute(text, ["l"]).notices] == ["01K02"]
-        with pytest.warns(kvql.ResultWarning, match="large hash"):
+        with pytest.raises(kvql.ProgrammingError, match="large hash"):
             con.execute("SELECT f WHERE key = ?", ["h"]).fetchall()
 
 
