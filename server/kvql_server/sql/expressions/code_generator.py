@@ -565,10 +565,7 @@ class Builder(CodeWriter):
     def _by_rules(self, step: pb.Step, name: str, children: list[Item], plain: Callable[[list[Item]], Item]) -> Item:
         """Translate an operator under the rules that its operands call for."""
         rules = self.rules
-        # PostgreSQL has no TRY_CAST, and its own cast of the JSON string "10" to a number fails
-        tries_json = step.op == pb.OP_TRY_CAST and children[0].type.is_json
-        has_choice = rules.dialect.for_documents is not None
-        if has_choice and (tries_json or operand_rules.are_for_documents(step, name, children)):
+        if rules.dialect.for_documents is not None and operand_rules.are_for_documents(step, name, children):
             given = operand_rules.for_documents(self, step, name, children)
             self.rules = OWN
         else:

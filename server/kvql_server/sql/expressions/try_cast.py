@@ -15,6 +15,7 @@ from kvql.values import Type
 from kvql_server.sql.expressions.cast_rules import target_of
 from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import types
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE
 from kvql_server.sql.expressions.trees import Node
 
 if TYPE_CHECKING:
@@ -28,8 +29,13 @@ _ABOUT_THE_VALUE: Final = ("22", "3F000", "42602", "42704", "42883", "42P01", _N
 def translate(builder: Builder, cast: Node, operands: list[Item]) -> Item:
     """Return the code of TRY_CAST. ``cast`` is the same node as a plain cast."""
     written, *sizes = operands
+    if written.type.is_json and builder.rules.dialect.for_documents is not None and _is_number_or_boolean(cast.name):
+        from kvql_server.sql.expressions.postgres.conversions import as_plain
+
+        # PostgreSQL's cast would reject the JSON string "10", which is what TRY_CAST is meant for
+        written = replace(as_plain(builder, written), type=ANY_TYPE)
     conversion = _conversion(builder, cast, written, sizes)
-    is_postgres = builder.rules.for_operands((operands[0].type,)).dialect.resolves_overloads
+    is_postgres = builder.rules.for_operands((written.type,)).dialect.resolves_overloads
     target = target_of(cast.name, tuple([size.value for size in sizes]), is_postgres=is_postgres)
     if target.stored is Type.DECIMAL:
         types.of(target).cast(0)  # an invalid precision is an error in the statement, not in a value
@@ -47,6 +53,10 @@ def translate(builder: Builder, cast: Node, operands: list[Item]) -> Item:
     if written.is_given and written.known is not None and item.kind is not type(None):
         builder.literal_types[written.known] = target
     return item
+
+
+def _is_number_or_boolean(name: str) -> bool:
+    return target_of(name, (), is_postgres=True).category in ("N", "B")
 
 
 def _conversion(builder: Builder, cast: Node, operand: Item, sizes: list[Item]) -> Item:

@@ -340,6 +340,6 @@ def test_a_string_that_is_no_number_needs_try_cast(con: kvql.Connection, express
             con.execute(f"SELECT {expression.format('qty')} FROM main WHERE key = '{key}'").fetchall()
         hints[key] = caught.value.hint
     assert cast in hints["b"]
-    assert "TRY_CAST" not in hints["c"]
+    assert cast in hints["c"]  # the next row may not be a number
     converted = cast.replace("(x", "(qty").replace("…", "qty")
     assert outcome(con, f"SELECT {expression.format(converted)} FROM main WHERE key = 'b'") == [None]
