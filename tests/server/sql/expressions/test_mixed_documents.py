@@ -164,9 +164,11 @@ def test_every_engine_gives_the_expected_rows(server_of, engine):
             assert wrong_answers(con, seed, is_indexed=seed % 4 > 0, executions=4) == []
 
 
-def test_a_sort_that_would_disagree_with_its_filter_is_refused():
+@pytest.mark.parametrize("index", ["", "CREATE INDEX ON main (p)"])
+def test_a_sort_that_would_disagree_with_its_filter_is_refused(index):
     with kvql.connect(":memory:", autocommit=True) as con:
         con.execute('PUT a {"p": "10"}, b {"p": "9"}, c {"p": 20}')
+        con.executescript(index)
         for text in (
             "SELECT key WHERE p > 5 ORDER BY p",
             "SELECT key WHERE p > 2 + 3::int ORDER BY p",

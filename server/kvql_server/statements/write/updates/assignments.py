@@ -312,7 +312,8 @@ class Assignments:
     def apply(self, key: str, entry: Entry, values: Sequence[Any]) -> tuple[Any, int | None]:
         """Carry out the assignments for one pair. Return its new value, and its new expiry time in microseconds since
         1970. Raise an error if the namespace does not allow the value."""
-        value, expires_at = entry.value, entry.expires_at
+        old: Any = entry.value
+        value, expires_at = old, entry.expires_at
         if self.effects.has_probes:
             values = values[:-1]
         document: Any = None
@@ -332,7 +333,7 @@ class Assignments:
                     continue
                 path = target.path
                 if new is UNCHANGED:
-                    self.new_fields.look(json_python(entry.value))
+                    self.new_fields.look(json_python(old))
                     continue
                 if target.rest:
                     new, *rest = new
@@ -371,7 +372,7 @@ class Assignments:
                 value = self._dump(document, changed_inside)
                 if not self._sets_declared and self._loses_time_formats([entry], [values], [value]):
                     written = [one for one in values if type(one) is str]
-                    document = in_old_formats(json_python(entry.value), json_python(value), written)
+                    document = in_old_formats(json_python(old), json_python(value), written)
                     value = self._dump(document, changed_inside)
             kept = unchanged(entry.value, value) if self._sets_whole and self._admission.fields else self._kept
             value = self._admission.value(value, self._now, is_built=not self._sets_whole, kept=kept, old=entry.value)
