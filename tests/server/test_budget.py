@@ -21,6 +21,7 @@ from kvql_server.system.clock import SystemClock
 from kvql_server.system.os_calls import native
 
 import kvql
+from kvql.hosts import signals
 from tests.checkout import ROOT
 from tests.server.frontends.redis.generated import Link
 from tests.server.here import serving
@@ -42,21 +43,21 @@ BUDGET = {
     "gRPC UPDATE": (235, 1),
     "gRPC INSERT": (232, 1),
     "gRPC PUSH and POP": (496, 2),
-    "folder UPSERT": (138, 1),
+    "folder UPSERT": (135, 1),
     "folder GET": (20, 0),
     "folder SELECT": (31, 0),
-    "folder UPDATE": (175, 1),
-    "folder INSERT": (185, 1),
-    "folder PUSH and POP": (409, 2),
-    "numeric plus a parameter": (200, 1),
-    "numeric plus a column": (210, 1),
+    "folder UPDATE": (172, 1),
+    "folder INSERT": (182, 1),
+    "folder PUSH and POP": (403, 2),
+    "numeric plus a parameter": (197, 1),
+    "numeric plus a column": (207, 1),
     "transaction SELECT": (163, 0),
     "transaction UPDATE": (464, 1),
-    "dict assignment": (143, 1),
+    "dict assignment": (140, 1),
     "dict read": (17, 0),
-    "memory UPDATE": (90, 0),
-    "memory script of two statements": (208, 0),
-    "memory script of ten GETs": (425, 0),
+    "memory UPDATE": (87, 0),
+    "memory script of two statements": (202, 0),
+    "memory script of ten GETs": (422, 0),
 }
 DOCUMENT = {f"field{n}": "x" * 100 for n in range(10)}
 OURS = (str(ROOT / "kvql"), str(ROOT / "server"), "<prepared>")
@@ -83,7 +84,9 @@ class Calls:
             operation(number)
             settle()
             self.seen = None
-            rounds.append(Counter(code for code in seen if code.co_filename.startswith(OURS)))
+            # ``signals._set`` runs for each signal handler of the process, and other tests can leave some behind
+            counted = [code for code in seen if code is not signals._set.__code__]
+            rounds.append(Counter(code for code in counted if code.co_filename.startswith(OURS)))
         return reduce(operator.and_, rounds[ROUNDS:])
 
 

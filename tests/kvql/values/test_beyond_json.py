@@ -67,9 +67,9 @@ def test_export_and_import_keep_them(connection: Any, ending: str) -> None:
     assert second == first and len(first) == 4
 
 
-def test_nan_in_another_file_is_null_unless_null_is_named(connection: Any, tmp_path: Path) -> None:
+def test_a_float_column_keeps_the_nan_of_another_file(connection: Any, tmp_path: Path) -> None:
     (tmp_path / "other.csv").write_text("id,x\n1,NaN\n2,-inf\n")
-    for option, wanted in [("", None), ("WITH (null = '')", "NaN")]:
+    for option, wanted in [("", "NaN"), ("WITH (null = 'NaN')", None)]:
         connection.execute("DELETE FROM b")
         connection.execute(f"IMPORT FROM 'other.csv' INTO b {option}")
         assert connection.execute("SELECT x::text FROM b").fetchall() == [(wanted,), ("-Infinity",)]

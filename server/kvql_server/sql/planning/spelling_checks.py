@@ -29,6 +29,8 @@ _EXTREMES: Final = {
 
 def _is_checked(context: Context, slot: Slot) -> bool:
     is_mixed = Type.TEXT in slot.type.stored and Type.INTEGER in slot.type.stored and not slot.type.is_json
+    if slot.type.times is not None:
+        return False  # the times in a file are already ordered as times
     return is_mixed and context.dialect.reads_spelt_values and context.builder.may_refuse
 
 

@@ -145,7 +145,7 @@ def test_merge_gives_the_result_of_the_twin(commits: list[str], tmp_path: Path) 
         ),
         ("prefs = '{}'", "prefs = jsonb_set(prefs, '{p,x}', '7')", 100, "prefs.p has lost a later write"),
         ("prefs = '{}'", "prefs = prefs - 'p'", 100, "prefs.p was saved again"),
-        ("prefs.p = {}", "prefs.p.x = prefs.p.x + 1", 100, "prefs.p.x has lost a later addition"),
+        ("prefs.p = {}", "prefs.p.x = prefs.p.x + 1", 100, "prefs.p.x was recomputed later from the wrong value"),
         ("bal = 70", "id = 9", 100, "it has moved to a (id)=(9)"),
         ("bal = 900", "bal = bal - 500", 400, "violates check constraint"),
     ],

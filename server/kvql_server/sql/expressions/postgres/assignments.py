@@ -59,6 +59,11 @@ def for_constants(kind: type, type_name: str, rules: Rules) -> Callable[[Any, in
     return None if adapt is None else lambda value, _now: adapt(value)
 
 
+def converts_constants(type_name: str, rules: Rules) -> bool:
+    """Return whether a constant of any type needs a step before a column of this type stores it."""
+    return any(for_constants(kind, type_name, rules) for kind in (str, Json, *_SOURCES) if kind is not int)
+
+
 def for_any_constant(type_name: str, rules: Rules, value: Any, now: int) -> Any:
     """Apply the step for the type of this constant."""
     kind: type = type(value)

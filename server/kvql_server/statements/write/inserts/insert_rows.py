@@ -414,9 +414,10 @@ def hole_step(call: Call, field: Field | None) -> Callable[[Any, int], Any] | No
     """Return ``constant_step`` for a prepared statement, whose constant can have another type each time."""
     if field is None or not call.dialect.casts_on_assignment:
         return None
-    from kvql_server.sql.expressions.postgres.assignments import for_any_constant
+    from kvql_server.sql.expressions.postgres.assignments import converts_constants, for_any_constant
 
-    return partial(for_any_constant, field.type, rules_of(call.statement))
+    rules = rules_of(call.statement)
+    return partial(for_any_constant, field.type, rules) if converts_constants(field.type, rules) else None
 
 
 class Columns:
