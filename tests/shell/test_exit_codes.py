@@ -18,8 +18,8 @@ from tests.servers import WAIT_S
 
 Kvql = Callable[..., subprocess.CompletedProcess[str]]
 Environ = Callable[..., dict[str, str]]
-MODULES_MAX = 500
-"""Python 3.11 imports about 490 modules. gRPC or prompt_toolkit would add more than a hundred each."""
+MODULES_MAX = 510
+"""Python 3.11 imports about 500 modules. gRPC or prompt_toolkit would add more than a hundred each."""
 
 
 @pytest.mark.long

@@ -68,7 +68,7 @@ def test_sqlite(load: Kvql, tmp_path: Path) -> None:
 
 
 def test_a_script_asks_for_rules(load: Kvql, tmp_path: Path) -> None:
-    first = "SELECT * FROM (VALUES (NULL), (1)) AS v (n) ORDER BY n DESC LIMIT 1;\n"
+    first = "SELECT CASE WHEN 'a b' ~ 'a\\b' THEN 1 END;\n"  # PostgreSQL reads \b as a backspace
     (tmp_path / "inner.sql").write_text(f"PRAGMA rules = postgres; {first}")
     done = load(f"{first}PRAGMA rules = postgres;{first}PRAGMA rules = kvql;{first}SOURCE 'inner.sql';{first}")
     assert done.stdout.split() == ["1", "\\N", "1", "\\N", "1"], done.stderr

@@ -44,6 +44,7 @@ from kvql_server.sql.expressions import (
     result_types,
     traps,
     typed_arrays,
+    untyped,
     value_operators,
     view_dialect_boundaries,
 )
@@ -566,10 +567,10 @@ class Builder(CodeWriter):
         """Translate an operator under the rules that its operands call for."""
         rules = self.rules
         if rules.dialect.for_documents is not None and operand_rules.are_for_documents(step, name, children):
-            given = operand_rules.for_documents(self, step, name, children)
+            given = untyped.for_documents(self, step, name, children)
             self.rules = OWN
         else:
-            given = operand_rules.for_postgres(self, step, name, children)
+            given = operand_rules.for_postgres(rules, children)
         try:
             return self._by_dialect(step, name, given, plain)
         finally:

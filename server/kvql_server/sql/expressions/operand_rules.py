@@ -9,21 +9,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from types import NoneType
 from typing import TYPE_CHECKING, Final
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import SQL_TYPES, named
-from kvql_server.sql.expressions import result_types
 from kvql_server.sql.expressions.code_fragments import AS_WRITTEN, OF_ROW, OR_FIELD, Item
-from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, of_type
+from kvql_server.sql.expressions.library.operand_types import of_type
 from kvql_server.sql.expressions.library.spelt_values import spelt_number
 from kvql_server.sql.expressions.weights import COMPARISONS
 
 if TYPE_CHECKING:
     from kvql_server.catalog.records import Field
-    from kvql_server.sql.expressions.code_generator import Builder
     from kvql_server.sql.expressions.library.environment import Rules
 
 _TESTS: Final = COMPARISONS | {
@@ -32,10 +29,8 @@ _TESTS: Final = COMPARISONS | {
 _PLAIN: Final = frozenset({"int2", "int4", "int8", "numeric", "text", "varchar", "bool"})
 """The types that both sets of rules compare and assign alike."""
 _CHOICES: Final = frozenset({"coalesce", "ifnull", "greatest", "least"})
-_JOINING: Final = frozenset({"concat", "concat_ws", "format"})
 _TEMPLATES: Final = frozenset({"to_char", "to_number", "to_date"})
 """PostgreSQL's versions of these drop letters from a template such as ``'9 cm'``, and guess at incomplete input."""
-_SPELT_BY_POSTGRES: Final = (Type.TIMESTAMP, Type.INTERVAL)
 _INT4: Final = of_type(SQL_TYPES["int4"])
 
 
@@ -87,35 +82,9 @@ def _spells_number(item: Item) -> bool:
     return item.is_given and item.known is not None and type(spelt_number(item.known.value)) is not str
 
 
-def for_documents(builder: Builder, step: pb.Step, name: str, operands: list[Item]) -> list[Item]:
-    """Prepare the typed operands of an operator that follows the rules for documents."""
-    is_joined = step.op == pb.OP_CONCAT or name in _JOINING
-    return [_beside_document(builder, item, is_joined=is_joined) for item in operands]
-
-
-def _beside_document(builder: Builder, item: Item, *, is_joined: bool) -> Item:
-    is_spelt = is_joined and item.type.only in _SPELT_BY_POSTGRES and not item.type.is_untyped
-    has_json_null = item.type.declared is not None and item.type.is_json and not item.rows
-    if not (is_spelt or has_json_null):
-        return item
-    from kvql_server.sql.expressions.postgres import conversions
-
-    if is_spelt:
-        builder.needs_rows = True
-        return conversions.as_text(builder, item)
-    plain = conversions.as_plain(builder, item)
-    sql = conversions.sql_of(item)
-    if item.is_constant:
-        is_null = plain.kind is NoneType and item.kind is not NoneType
-        return replace(plain, type=result_types.of_json_constant(plain.type, sql, is_null=is_null))
-    if item.node is not None and (item.node.is_cast or item.node.name in ("to_json", "to_jsonb")):
-        return replace(plain, type=AS_JSON_TYPE.with_sql(sql))
-    return replace(plain, type=item.type)
-
-
-def for_postgres(builder: Builder, step: pb.Step, name: str, operands: list[Item]) -> list[Item]:
+def for_postgres(rules: Rules, operands: list[Item]) -> list[Item]:
     """Give small integer constants the type ``integer``, which they have in PostgreSQL."""
-    if builder.rules.dialect.for_documents is None:
+    if rules.dialect.for_documents is None:
         return operands
     return [replace(item, type=_INT4) if _is_small_integer(item) else item for item in operands]
 

@@ -1,25 +1,31 @@
-"""Choose the division for untyped operands, and add the checks of ``library.surprises`` to their comparisons."""
+"""Translate operators on untyped operands: division, checked comparisons, and typed operands beside them."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from types import NoneType
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql.language.dialects import Dialect
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql_server.sql.expressions import result_types
 from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.comparands import path_to
 from kvql_server.sql.expressions.library import operators
 from kvql_server.sql.expressions.library.operand_coercion import NUMBERS
-from kvql_server.sql.expressions.library.operand_types import OperandType
+from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, OperandType
 from kvql_server.sql.expressions.library.surprises import Comparison
 from kvql_server.sql.expressions.trees import SUBQUERY, Node
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
+
+_JOINING: Final = frozenset({"concat", "concat_ws", "format"})
+_SPELT_BY_POSTGRES: Final = (Type.TIMESTAMP, Type.INTERVAL)
 
 
 class ComparedField(NamedTuple):
@@ -154,3 +160,29 @@ def checked_membership(builder: Builder, check: Comparison, code: str, variable:
     call = f"{builder.bind(check.check_members)}({result}, skipped, {variable}, {members}, {column})"
     is_safe = f"{members}.only_type is type({variable})"
     return f"({result} if ({result} := {code}) or {is_safe} else {call})"
+
+
+def for_documents(builder: Builder, step: pb.Step, name: str, operands: list[Item]) -> list[Item]:
+    """Prepare the typed operands of an operator that follows the rules for documents."""
+    is_joined = step.op == pb.OP_CONCAT or name in _JOINING
+    return [_beside_document(builder, item, is_joined=is_joined) for item in operands]
+
+
+def _beside_document(builder: Builder, item: Item, *, is_joined: bool) -> Item:
+    is_spelt = is_joined and item.type.only in _SPELT_BY_POSTGRES and not item.type.is_untyped
+    has_json_null = item.type.declared is not None and item.type.is_json and not item.rows
+    if not (is_spelt or has_json_null):
+        return item
+    from kvql_server.sql.expressions.postgres import conversions
+
+    if is_spelt:
+        builder.needs_rows = True
+        return conversions.as_text(builder, item)
+    plain = conversions.as_plain(builder, item)
+    sql = conversions.sql_of(item)
+    if item.is_constant:
+        is_null = plain.kind is NoneType and item.kind is not NoneType
+        return replace(plain, type=result_types.of_json_constant(plain.type, sql, is_null=is_null))
+    if item.node is not None and (item.node.is_cast or item.node.name in ("to_json", "to_jsonb")):
+        return replace(plain, type=AS_JSON_TYPE.with_sql(sql))
+    return replace(plain, type=item.type)

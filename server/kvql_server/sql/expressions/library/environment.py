@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kvql.language.dialects import DOCUMENTS, KVQL, Dialect, dialect_of
 from kvql.support.records import NamedTuple
@@ -11,7 +11,15 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from kvql.v1 import kvql_pb2 as pb
-    from kvql_server.sql.expressions.library.operand_types import OperandType
+
+
+class _Operand(Protocol):
+    """What the rules need to know about an ``OperandType``."""
+
+    @property
+    def is_untyped(self) -> bool: ...
+    @property
+    def is_json(self) -> bool: ...
 
 
 class Rules(NamedTuple):
@@ -27,13 +35,13 @@ class Rules(NamedTuple):
     escapes_bytes: bool = False
     """Whether the text of a ``bytea`` has its printable bytes as they are, and not in hexadecimal."""
 
-    def for_operands(self, types: Iterable[OperandType]) -> Rules:
+    def for_operands(self, types: Iterable[_Operand]) -> Rules:
         """Return the rules for an operation on values of these types."""
         if self.dialect.for_documents is not None and any(one.is_untyped for one in types):
             return OWN
         return self
 
-    def keeps_json_null(self, operand: OperandType) -> bool:
+    def keeps_json_null(self, operand: _Operand) -> bool:
         """Return whether an operand is ``json`` or ``jsonb`` whose null differs from NULL."""
         return operand.is_json and self.for_operands((operand,)).dialect.has_json_scalars
 
