@@ -52,7 +52,7 @@ def count_ours(loaded: set[str]) -> int:
             265,
             {"kvql.parser.syntax_errors", "kvql_server.sql.expressions"},
         ),
-        ("con.execute('SELECT value WHERE key = ?', ['a'])", 400, {"numpy", "kvql_server.statements.write"}),
+        ("con.execute('SELECT value WHERE key = ?', ['a'])", 399, {"numpy", "kvql_server.statements.write"}),
     ],
 )
 def test_a_program_loads_only_the_code_for_its_statement(

@@ -38,7 +38,6 @@ from kvql_server.sql.expressions import (
     collection_misuse_notices,
     comparands,
     conditions,
-    operand_rules,
     own_order,
     quantifiers,
     result_types,
@@ -316,7 +315,7 @@ class Builder(CodeWriter):
             from kvql_server.sql.expressions import file_times
 
             item = file_times.for_field(self, item, field)
-        if operand_rules.needs_assignment_cast(self.rules, item, field):
+        if untyped.needs_assignment_cast(self.rules, item, field):
             from kvql_server.sql.expressions.postgres import assignments
 
             return assignments.for_field(self, item, field)
@@ -566,11 +565,11 @@ class Builder(CodeWriter):
     def _by_rules(self, step: pb.Step, name: str, children: list[Item], plain: Callable[[list[Item]], Item]) -> Item:
         """Translate an operator under the rules that its operands call for."""
         rules = self.rules
-        if rules.dialect.for_documents is not None and operand_rules.are_for_documents(step, name, children):
+        if rules.dialect.for_documents is not None and untyped.are_for_documents(step, name, children):
             given = untyped.for_documents(self, step, name, children)
             self.rules = OWN
         else:
-            given = operand_rules.for_postgres(rules, children)
+            given = untyped.for_postgres(rules, children)
         try:
             return self._by_dialect(step, name, given, plain)
         finally:
