@@ -294,7 +294,7 @@ class Builder(CodeWriter):
         if not self.rules.dialect.infers_literal_types:
             return item
         if self.rules.dialect.for_documents is not None and item.type.origin is not Origin.LISTED:
-            return item  # ``operand_rules`` marks an integer where its width matters
+            return item  # ``untyped`` marks an integer where its width matters
         from kvql_server.sql.expressions.postgres import conversions
 
         return conversions.literal(self, item)
