@@ -84,7 +84,11 @@ class AsyncCursor:
     def description(self) -> Description | None:
         """The columns of the result, as the tuples of seven items that PEP 249 requires."""
         columns = self.columns
-        return None if columns is None else tuple((c.name, c.type, None, None, None, None, None) for c in columns)
+        if columns is None:
+            return None
+        # a JSON column can also hold strings and numbers, so it has no single type of value
+        codes = [Type.JSON if one.declared in ("json", "jsonb") else one.type for one in columns]
+        return tuple((one.name, code, None, None, None, None, None) for one, code in zip(columns, codes, strict=True))
 
     @property
     def rowcount(self) -> int:

@@ -294,8 +294,8 @@ def test_a_text_is_not_taken_for_base64(cls):
 
 @pytest.mark.parametrize("count", [1, 40])
 @pytest.mark.parametrize("clause", ["a.at = {}", "b[*].at = {}", "i.at = {} FOR i IN b END"])
-@pytest.mark.parametrize(("old", "doubt"), [(NOON, "fixed-width"), (NOON.replace(tzinfo=None), "without a time zone")])
-def test_sql_reports_that_a_time_changes_its_form(count, clause, old, doubt):
+@pytest.mark.parametrize("old", [NOON, NOON.replace(tzinfo=None)])
+def test_sql_keeps_the_form_of_a_time(count, clause, old):
     cls = CLASSES["dataclass"]({"a": dict[str, datetime], "b": list[dict[str, datetime]]})
     pairs = {f"k{n}": cls({"at": old}, [{"at": old}]) for n in range(count)}
     update = f"UPDATE main SET {clause}" + (" WHERE key = 'k0'" if count == 1 else "")
@@ -304,10 +304,7 @@ def test_sql_reports_that_a_time_changes_its_form(count, clause, old, doubt):
         for _ in range(5):  # this prepares the statement
             con.execute(update.format("?"), [old])
         store.update(pairs)
-        with pytest.warns(kvql.ResultWarning, match=doubt):
-            [notice] = con.execute(update.format("?"), [old]).notices
-        advised = notice.hint.partition("use ")[2].replace("…", "?")
-        assert not con.execute(update.format(advised), [old]).notices
+        assert not con.execute(update.format("?"), [old]).notices
         assert dict(store.find("a = b[0]")) == pairs
 
 

@@ -92,6 +92,8 @@ def equality(builder: Builder, operands: Sequence[Item], *, is_negated: bool = F
     """Return a template for the code that tests whether the first operand equals one of the others. Its places are for
     the plain test, and for a variable that has the first operand after it."""
     subject, *others = operands
+    if untyped.has_typed_json([subject.type]) and builder.rules.dialect.has_json_scalars:
+        return "{0}"
     given = _written_constants(others)
     is_timed = reads_times(builder, subject, others)
     if subject.is_constant or not (is_timed or any(_OTHER_TYPES[one.kind] & subject.types for one in given)):
@@ -142,6 +144,8 @@ def computed(
     strings to the code which compares them. Without a check, both change nothing."""
     # a long list is computed in other functions, whose variables are not visible here
     if len(operands) > PIECE:
+        return [*operands], str
+    if untyped.has_typed_json([item.type for item in operands]) and builder.rules.dialect.has_json_scalars:
         return [*operands], str
     dates = of_computed(builder, op, operands, is_negated=is_negated) if _may_have_dates(builder, operands) else None
     # ``equality`` checks the constants

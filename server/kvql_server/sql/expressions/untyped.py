@@ -43,6 +43,8 @@ _PLAIN: Final = frozenset({"int2", "int4", "int8", "numeric", "text", "varchar",
 _CHOICES: Final = frozenset({"coalesce", "ifnull", "greatest", "least"})
 _TEMPLATES: Final = frozenset({"to_char", "to_number", "to_date"})
 """PostgreSQL's versions of these drop letters from a template such as ``'9 cm'``, and guess at incomplete input."""
+_OWN_SEARCHES: Final = frozenset({"index_of", "json_contains"})
+"""PostgreSQL lacks these, so only KVQL's rules give the sought value the type of an array's items."""
 _INT4: Final = of_type(SQL_TYPES["int4"])
 _JOINING: Final = frozenset({"concat", "concat_ws", "format"})
 _SPELT_BY_POSTGRES: Final = (Type.TIMESTAMP, Type.INTERVAL)
@@ -123,8 +125,15 @@ def division(a: Item, b: Item, dialect: Dialect) -> Callable[[Any, Any], Any]:
 # ── comparison ────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+def has_typed_json(types: Sequence[OperandType]) -> bool:
+    """Return whether an operand is declared as JSON. As in PostgreSQL, its values 5, "5" and [5] simply differ."""
+    return any(one.is_json and not one.is_untyped for one in types)
+
+
 def may_mix(types: Sequence[OperandType]) -> bool:
     """Return whether operands may compare a string with a number, although their types don't show it."""
+    if has_typed_json(types):
+        return False
     relevant = [one.stored for one in types if Type.TEXT in one.stored or one.stored & NUMBERS]
     return len(relevant) > 1 and any(Type.TEXT in stored and stored & NUMBERS for stored in relevant)
 
@@ -197,7 +206,7 @@ def are_for_documents(step: pb.Step, name: str, operands: Sequence[Item]) -> boo
     values = [column for item in operands for column in item.rows or (item,)]
     if any(item.type.is_untyped or item.names_key for item in values):
         return True
-    if name in _TEMPLATES or (op == pb.OP_ANY and _has_float_items(operands[-1])):
+    if name in _TEMPLATES or name in _OWN_SEARCHES or (op == pb.OP_ANY and _has_float_items(operands[-1])):
         return True
     if op in _TESTS:
         mixes_floats = len({item.type.only is Type.FLOAT for item in values}) > 1

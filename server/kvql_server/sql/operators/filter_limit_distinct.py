@@ -305,7 +305,8 @@ class Combine(Operator):
             slots = [side[at] for _, side in self.sides]
             # Unlike ``=``, a set operation has no other check for a text column next to an integer column.
             stored = self.added[at].type.stored
-            if self.context.builder.checks_mistakes and Type.TEXT in stored and stored & NUMBERS:
+            is_json = any(slot.type.is_json and not slot.type.is_untyped for slot in slots)
+            if self.context.builder.checks_mistakes and Type.TEXT in stored and stored & NUMBERS and not is_json:
                 from kvql_server.sql.operators.mixed_keys import MixedKeys
 
                 comparison = Comparison((_name_in_hint(own[0], slots[0]), _name_in_hint(own[1], slots[-1])))

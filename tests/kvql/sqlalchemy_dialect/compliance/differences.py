@@ -43,11 +43,12 @@ EXPECTED_FAILURES = {
     "An inspector doesn't cache the answer that a table or schema is missing": (
         r"test_(has_table|schema)_cache|test_has_index\[inspector"
     ),
-    "JSON columns hold objects and arrays": r"JSONTest::test_single_element_round_trip",
+    "comes back as a ``Decimal``": r"JSONTest::test_single_element_round_trip\[-?\d+\.",
     "``None`` and ``JSON.NULL`` are stored as SQL NULL": (
         r"JSONTest::test_(eval_none_flag_orm|round_trip_(json_null|none)_as_(json|sql)_null)"
+        r"|JSONTest::test_single_element_round_trip\[None"
     ),
-    "Casting a string in a JSON field to text gives it without quotes": r"test_string_cast_crit",
+    "Casting a string at a JSON path to text gives it without quotes": r"test_string_cast_crit_\w+_path",
     "give NULL if they can't": rf"test_index_cross_casts\[\w+-({'|'.join(_NOT_CONVERTIBLE)})\]",
 }
 """Patterns for the tests that assume something for which the suite has no requirement."""

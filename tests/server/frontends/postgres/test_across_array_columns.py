@@ -6,6 +6,7 @@ from uuid import UUID
 
 import pytest
 
+import kvql
 from tests.repetitions import enough
 
 pytestmark = pytest.mark.long
@@ -41,7 +42,7 @@ OF_ARRAYS = [
 OF_ITEMS = [
     "{} = ANY (a)",
     "NOT ({} <> ALL (a))",
-    "a[0] = {}",
+    "a[1] = {}",
     "a @> ARRAY[{}]",
     "array_position(a, {}) = 1",
     "array_remove(a, {}) = '{{}}'",
@@ -83,7 +84,7 @@ def test_an_item_finds_itself(ports, sql):
     con = ports["kvql"]
     con.execute(f"CREATE TABLE t (id int, a {sql}[])")
     con.execute("INSERT INTO t VALUES (1, ?)", [[ITEMS[sql][0]]])
-    for condition in ("a[0] = ANY (a)", "a[0]::text = ANY (a)", "a[0] = a[0]::text", "a[0] = coalesce(a[5], a[0])"):
+    for condition in ("a[1] = ANY (a)", "a[1] = coalesce(a[5], a[1])"):
         assert found(con, condition) == [1], condition
 
 
@@ -91,15 +92,11 @@ def test_an_operand_is_not_rounded_or_cut(ports):
     con = ports["kvql"]
     con.execute("CREATE TABLE t (id int, ids int[], days date[], codes varchar(2)[], prices numeric(3, 1)[])")
     con.execute("INSERT INTO t VALUES (1, '{1,2}', '{2024-01-01}', '{ab}', '{1.5}')")
-    for condition in (
-        "ids && [1.5]",
-        "ids && '{1.5,x}'",
-        "'x' = ANY (ids)",
-        "days && '{2024-01-01 10:00}'",
-        "codes && '{abc}'",
-        "prices && '{1.52}'",
-    ):
+    for condition in ("ids && [1.5]", "codes && '{abc}'", "prices && '{1.52}'"):
         assert found(con, condition) == [], condition
+    for condition in ("ids && '{1.5,x}'", "'x' = ANY (ids)"):
+        with pytest.raises(kvql.DataError, match="invalid input syntax"):
+            found(con, condition)
 
 
 def test_repeated_queries_on_many_rows(ports):
@@ -109,7 +106,7 @@ def test_repeated_queries_on_many_rows(ports):
     for n in range(1, enough(5, soak=7)):
         for condition in ("days && ?", "days @> ?", "days = ?", "id < 9 AND days = ?"):
             assert found(con, condition, [date(2024, 1, n)]) == [n]
-        for condition in ("? = ANY (days)", "days[0] = ?"):
+        for condition in ("? = ANY (days)", "days[1] = ?"):
             assert found(con, condition, f"2024-01-0{n}") == [n]
         assert found(con, "? = ANY (ids)", str(n)) == found(con, "ids @> ?", [str(n)]) == [n]
 

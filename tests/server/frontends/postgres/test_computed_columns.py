@@ -91,15 +91,18 @@ def test_a_cached_plan_follows_its_constants(db):
         assert len(rows(db, query)) == count
 
 
-@pytest.mark.parametrize(("maker", "reader"), [("kvql", "postgres"), ("postgres", "kvql")])
+@pytest.mark.parametrize(("maker", "reader"), [("kvql_0_10", "postgres"), ("postgres", "kvql_0_10")])
 def test_a_view_keeps_its_own_rules(ports, maker, reader):
-    """Under KVQL's rules, ``int`` has 64 bits. So the view and the index have different values for this row."""
-    ports[maker].execute("CREATE TABLE t (s text)")
-    ports[maker].execute("INSERT INTO t VALUES ('5000000000')")
-    ports[maker].execute(f"CREATE VIEW v AS SELECT coalesce({QTY}, 0) AS q FROM t")
-    ports[reader].execute(f"CREATE INDEX ON t (coalesce({QTY}, 0))")
-    value = 5000000000 if maker == "kvql" else 0
-    assert rows(ports[reader], f"SELECT count(*) FROM v WHERE q = {value}") == [(1,)]
+    """Under the frozen rules, ``int`` has 64 bits. So the view and the index have different values for this row."""
+
+    def run(rules, text):
+        return ports["kvql"].executescript(f"PRAGMA rules = {rules}; {text}")
+
+    run(maker, "CREATE TABLE t (s text); INSERT INTO t VALUES ('5000000000')")
+    run(maker, f"CREATE VIEW v AS SELECT coalesce({QTY}, 0) AS q FROM t")
+    run(reader, f"CREATE INDEX ON t (coalesce({QTY}, 0))")
+    value = 0 if maker == "postgres" else 5000000000
+    assert run(reader, f"SELECT count(*) FROM v WHERE q = {value}").fetchall() == [(1,)]
 
 
 def test_nested_subqueries_do_not_make_the_condition_explode(db):

@@ -82,11 +82,11 @@ def test_an_array_of_json_has_one_dimension(con):
         con.execute("SELECT '{{1},{2}}'::text[]::jsonb[]")
 
 
-def test_an_escaped_quote_marks_a_part_only_on_this_port(con):
+def test_an_escaped_quote_marks_a_part_on_both_ports(con):
     text = r"""SELECT 'ab' SIMILAR TO '%\"%', 'a"b' SIMILAR TO '%\"%', NULL SIMILAR TO 'a', 'a' SIMILAR TO NULL"""
     assert con.execute(text).fetchone() == (True, True, None, None)
     with kvql.connect(":memory:") as own:
-        assert own.execute(text).fetchone() == (False, True, None, None)
+        assert own.execute(text).fetchone() == (True, True, None, None)
 
 
 def test_round_takes_a_parameter_as_a_float(con):

@@ -189,7 +189,7 @@ def test_a_type_that_changes(con, other):
 def test_a_write_whose_rows_cannot_be_sent_changes_nothing(port, con):
     con.execute("CREATE TABLE docs (n integer, m integer)")
     with port.connect() as own:
-        own.execute("INSERT INTO docs VALUES (5000000000, 0)")
+        own.executescript("PRAGMA rules = kvql_0_10; INSERT INTO docs VALUES (5000000000, 0)")
     with fails("22003"):
         con.execute("DELETE FROM docs RETURNING n")
     assert firsts(con, "WITH gone AS (DELETE FROM docs RETURNING n, m) SELECT m FROM gone") == [0]
