@@ -86,7 +86,7 @@ FRAME_ROWS = [("ann", datetime(2020, 1, 2, 3, 4, tzinfo=UTC), 1.5, 2**60 + 1), (
 @pytest.mark.parametrize("values", ["?, ?, ?, ?", ":name, :born, :price, :stock"])
 def test_executemany_takes_a_frame(con: dbapi.Connection, values: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvql.client.frames._CHUNK_ROWS", 3)
-    con.execute("ALTER TABLE shop ADD COLUMN stock INTEGER")
+    con.execute("ALTER TABLE shop ADD COLUMN stock BIGINT")
     assert con.executemany(f"INSERT INTO shop VALUES ({values})", pandas.concat([FRAME] * 2)).rowcount == 4
     assert con.execute("SELECT * FROM shop").fetchall() == FRAME_ROWS * 2
 
@@ -104,7 +104,7 @@ def test_a_frame_becomes_documents(con: dbapi.Connection) -> None:
 
 
 def test_to_sql_takes_a_connection(con: dbapi.Connection) -> None:
-    assert FRAME.to_sql("old_stock", con, index=False) == 2
+    assert FRAME.to_sql("old_stock", con, index=False, dtype={"stock": "bigint"}) == 2
     with pytest.raises(ValueError, match="already exists"):
         FRAME.to_sql("old_stock", con)
     FRAME.to_sql("old_stock", con, index=False, if_exists="append", method="multi")

@@ -286,7 +286,7 @@ def needs_assignment_cast(rules: Rules, item: Item, field: Field) -> bool:
         return rules.dialect.casts_on_assignment
     if item.is_given and item.kind is str:
         return named(field.type).category == "D"  # it may be a word such as 'today'
-    if item.is_given and item.kind is float and rules.dialect.has_editions and named(field.type).name == "numeric":
-        return False  # a cast to ``numeric`` would round a parameter from Python to 15 digits
+    if item.is_given and item.kind is float and rules.dialect.has_editions:
+        return False  # a cast would round it to 15 digits for ``numeric``, and refuse the NaN that pandas uses for NULL
     sql = item.type.sql
     return not (item.type.is_untyped or sql is None or sql.name in _PLAIN)

@@ -43,21 +43,27 @@ def own(port, con, tmp_path):
 def test_kvql_reads_it_as_null(con, own):
     fill(con)
     assert own.execute("SELECT j FROM docs WHERE id < 3 ORDER BY id").fetchall() == [(None,), ("[1]",), ([1],)]
-    assert own.execute("SELECT count(j) FROM docs").fetchall() == [(len(TEXTS) - 2,)]
+    # only the result shows it as NULL
+    for query in (
+        "SELECT count(j) FROM docs",
+        "SELECT id FROM docs WHERE j IS NULL",
+        "SELECT id FROM docs ORDER BY j, id",
+    ):
+        assert own.execute(query).fetchall() == con.execute(query).fetchall()
     assert "index" in str(own.execute("EXPLAIN SELECT id FROM docs WHERE j IS NULL").fetchall())
-    assert own.execute("SELECT id FROM docs WHERE j IS NULL ORDER BY id").fetchall() == [(0,), (11,)]
-    assert own.execute("SELECT id FROM docs ORDER BY j NULLS FIRST, id LIMIT 2").fetchall() == [(0,), (11,)]
     assert own.execute("SELECT jsonb_typeof(j) FROM docs WHERE id = 0").fetchall() == [("null",)]
-    assert own.execute("UPDATE docs SET j['a'] = 1 WHERE id = 0 RETURNING j").fetchall() == [({"a": 1},)]
+    frozen = own.executescript("PRAGMA rules = kvql_0_10; UPDATE docs SET j['a'] = 1 WHERE id = 0 RETURNING j")
+    assert frozen.fetchall() == [({"a": 1},)]
 
 
-def test_kvql_reads_it_as_null_in_a_view_and_in_many_rows(con, own):
+def test_only_the_frozen_rules_count_it_as_null_in_a_view_and_in_many_rows(con, own):
     con.execute("CREATE TABLE docs AS SELECT '[null, 1]'::jsonb -> g % 2 AS j FROM generate_series(1, 12000) g")
     con.execute("CREATE VIEW members AS SELECT j, jsonb_build_array(j) -> 0 AS item FROM docs")
     try:
         for _ in range(2):
-            assert own.execute("SELECT count(j), sum(j), min(j) FROM docs").fetchall() == [(6000, 6000, 1)]
-            assert own.execute("SELECT count(j), count(item) FROM members").fetchall() == [(6000, 6000)]
+            frozen = own.executescript("PRAGMA rules = kvql_0_10; SELECT count(j), count(item) FROM members")
+            assert frozen.fetchall() == [(6000, 6000)]
+            assert own.execute("SELECT count(j), count(item) FROM members").fetchall() == [(12000, 12000)]
             assert con.execute("SELECT count(j), count(item) FROM members").fetchall() == [(12000, 12000)]
     finally:
         con.execute("DROP VIEW members")

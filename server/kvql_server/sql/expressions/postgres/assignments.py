@@ -50,8 +50,8 @@ def for_constants(kind: type, type_name: str, rules: Rules) -> Callable[[Any, in
         return partial(_with_words_read, target, rules) if target.category == "D" else None
     if kind is Json:
         return partial(_literal_text, rules) if target.category == "S" else None
-    if issubclass(kind, float) and target.stored is Type.DECIMAL and rules.dialect.has_editions:
-        return None  # a float from Python keeps all its digits
+    if issubclass(kind, float) and rules.dialect.has_editions:
+        return None  # a float from Python keeps all its digits, and its NaN means NULL
     stored = next((stored for base, stored in _SOURCES.items() if issubclass(kind, base)), None)
     if stored is None or not assigning.is_assignable(OF_STORED[stored], target):
         return None
