@@ -89,7 +89,7 @@ def test_update_keeps_the_time_to_live(target: dict[str, Any]) -> None:
         con.execute("UPDATE visits (value + 1)")
         assert con.execute("SELECT key.expires_at WHERE key = 'visits'").fetchone() == before != (None,)
         con.execute("UPSERT visits (value + 1)")
-        assert con.execute("SELECT key.expires_at, value WHERE key = 'visits'").fetchone() == (None, 3)
+        assert con.execute("SELECT key.expires_at, value WHERE key = 'visits'").fetchone() == (*before, 3)
 
 
 def test_declared_fields_hold(target: dict[str, Any]) -> None:

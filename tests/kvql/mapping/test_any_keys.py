@@ -159,10 +159,9 @@ def test_max_size_is_not_the_size_of_a_cache(tmp_path):
     kvql.Cache(tmp_path, max_size=5, max_bytes="10MB").close()
 
 
-def test_a_tuple_warns_that_it_changes():
+def test_a_tuple_comes_back_as_a_list():
     with kvql.open(":memory:") as store:
-        with pytest.warns(kvql.ResultWarning, match="pickle=True"):
-            store["a"] = (1, 2)
+        store["a"] = (1, 2)
         assert store["a"] == [1, 2]
 
 

@@ -143,8 +143,7 @@ def test_writes_and_transactions(engine: sa.Engine, fruit: sa.Table) -> None:
         assert con.execute(fruit.update().where(c.price == 3).values(price=c.price + 1)).rowcount == 2
         with pytest.raises(sa.exc.IntegrityError), con.begin_nested():
             con.execute(fruit.insert().values(key="x", name="apple"))
-        with pytest.raises(sa.exc.DataError), con.begin_nested():
-            con.execute(fruit.update().values(more="[1]"))
+        assert set(con.scalars(fruit.update().values(more="[1]").returning(c.more))) == {"[1]"}  # it stays a string
         assert con.scalars(fruit.delete().where(c.price == 4).returning(c.name)).all() == ["pear", "plum"]
         con.rollback()
     with engine.connect().execution_options(isolation_level="AUTOCOMMIT") as con:

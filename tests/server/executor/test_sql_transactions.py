@@ -352,7 +352,7 @@ def test_a_failed_statement_changes_nothing(store: Open) -> None:
         "UPDATE main SET value = 1000 / (9000 - value)",
         "DELETE FROM main WHERE 1 / (9999 - value) >= 0",
         "INSERT INTO main VALUES ('fresh', 1), ('k00001', 2)",
-        "UPDATE main SET value = value || now() - now()",
+        "UPDATE main SET value = value || (1 / (value - 9999))",
         "UPDATE main SET value = 1 RETURNING 1 / (OLD.value - 9999)",
         "INSERT INTO main VALUES ('fresh', 1), ('k00001', 2) ON CONFLICT DO UPDATE SET value = 1 / 0",
         "DELETE FROM main RETURNING value / (value - 9000)",

@@ -1,14 +1,23 @@
-"""A ``char(n)`` that Python has stored with its padding is found and unique on both ports."""
+"""A ``char(n)`` that was stored with its padding, under the rules of 0.10, is found and unique on both ports."""
 
 import psycopg
 import pytest
 
 import kvql
+from kvql.language.dialects import FROZEN, KVQL
 
 pytestmark = pytest.mark.long
 
 ERRORS = (kvql.Error, psycopg.Error)
 PADDED = "(VALUES ('AB  ')) AS v (c)"
+
+
+@pytest.fixture
+def ports(ports):
+    """Let the Python connection use the frozen rules, which keep the padding."""
+    ports["kvql"]._client.dialect = FROZEN
+    yield ports
+    ports["kvql"]._client.dialect = KVQL
 
 
 def ids(con, rest):
