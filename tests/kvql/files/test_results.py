@@ -85,7 +85,7 @@ def test_parquet_has_a_type_for_each_column(load: Importer) -> None:
     import duckdb
 
     query = "SELECT n, n / 3.0 AS N, n * 1e0 AS f, now() AS at, x'00' AS b, [1] AS j, "
-    query += "CASE n WHEN 1 THEN 'a' ELSE 2 END AS m"
+    query += '(["a", 2])[n - 1] AS m'
     cursor = load.con.execute(f"EXPORT ({query} FROM generate_series(1, 2) n) TO 'a.parquet'")
     assert cursor.notices[0].message == "the values of m have no common type in Parquet and were written as text"
     file = duckdb.read_parquet(str(load.folder / "a.parquet"))

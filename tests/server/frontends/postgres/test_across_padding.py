@@ -83,7 +83,7 @@ def test_it_is_unique_and_a_parent(ports, constraint):
 
 
 def test_a_parent_that_loses_its_padding_keeps_its_children(ports):
-    ports["kvql"].executescript("""
+    ports["kvql"].executescript("""PRAGMA rules = kvql_0_10;
         CREATE TABLE t (code char(4) PRIMARY KEY); CREATE TABLE docs (code char(4) REFERENCES t ON UPDATE SET NULL);
         INSERT INTO t VALUES ('a   '); INSERT INTO docs SELECT code FROM t""")
     ports["postgres"].execute("UPDATE t SET code = code")
@@ -91,7 +91,7 @@ def test_a_parent_that_loses_its_padding_keeps_its_children(ports):
 
 
 def test_a_parent_of_text_takes_only_its_own_children(ports):
-    ports["kvql"].executescript("""
+    ports["kvql"].executescript("""PRAGMA rules = kvql_0_10;
         CREATE TABLE t (s text PRIMARY KEY); CREATE TABLE docs (code char(4) REFERENCES t ON DELETE CASCADE);
         INSERT INTO t VALUES ('a'), ('a '); INSERT INTO docs SELECT s FROM t; DELETE FROM t WHERE s = 'a'""")
     assert ports["kvql"].execute("SELECT * FROM docs").fetchall() == [("a ",)]
@@ -99,7 +99,7 @@ def test_a_parent_of_text_takes_only_its_own_children(ports):
 
 def test_order_groups_views_and_expressions(ports):
     python, port = ports.values()
-    python.executescript("""
+    python.executescript("""PRAGMA rules = kvql_0_10;
         CREATE TABLE t (id int PRIMARY KEY, code char(4)); CREATE INDEX ON t (code); CREATE INDEX ON t (lower(code));
         INSERT INTO t VALUES (1, 'AB  '), (2, 'AB'), (3, 'AB '); CREATE VIEW of_python AS SELECT * FROM t""")
     port.execute("CREATE VIEW of_port AS SELECT * FROM t")
