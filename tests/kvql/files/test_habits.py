@@ -98,7 +98,7 @@ def test_only_functions_that_reject_numbers_keep_a_column_as_text(con, function)
 
 def test_the_cast_for_arithmetic_on_strings_keeps_fractions(con):
     query = "SELECT {} / 2 FROM (VALUES ('7'), ('7.50')) t (price)"
-    cast = error_hint(con, query.format("price")).partition(": ")[2].replace("…", "price")
+    cast = error_hint(con, query.format("price")).removeprefix("use ").partition(", ")[0].replace("…", "price")
     assert con.execute(query.format(cast)).fetchall() == [(Decimal("3.5"),), (Decimal("3.75"),)]
 
 
