@@ -403,7 +403,8 @@ class _Stream:
             return f"json_length({self.value})"
         if name == "index(":
             return _Position(f"index_of({self.value}, {argument})")
-        text = _FUNCTIONS[name].format(f"({_truth(self.value)})" if name == "not" else self.value, argument)
+        operand = _as_json_array(self.value) if name in ("first", "last") else self.value
+        text = _FUNCTIONS[name].format(f"({_truth(operand)})" if name == "not" else operand, argument)
         return _Condition(text) if name in ("not", "has(", "test(", "startswith(", "endswith(") else self._steps(text)
 
     def _member(self) -> str:
@@ -422,7 +423,15 @@ class _Stream:
             elif ":" in inner:
                 first, _, end = inner.partition(":")
                 value = f"slice({value}, {first or 0}{end and f', {end}'})"
+            elif step.endswith("]"):
+                value = at_path([int(inner)], _as_json_array(value))
             else:
-                value = at_path([int(inner) if step.endswith("]") else inner], value)
+                value = at_path([inner], value)
             scanner.take(r"\?")
         return value
+
+
+def _as_json_array(value: str) -> str:
+    """Convert an SQL array, which counts from 1, to a JSON array, which counts from 0 as in jq."""
+    is_sql_array = re.fullmatch(r"(?:ARRAY|\(array_agg|string_to_array)\(.*\)", value)
+    return f"to_jsonb({value})" if is_sql_array else value

@@ -36,7 +36,7 @@ def test_no_value_is_lost_when_its_type_changes(clients):
     writer.execute("INSERT INTO docs SELECT 'k' || n, jsonb_build_object('n', n) FROM generate_series(10, 99) AS n")
     writer.execute("""INSERT INTO docs VALUES ('a', {"n": 5})""")
     assert read("n", prepare=True) == ("int8", [5])
-    assert read("n / 2") == ("int8", [2])
+    assert read("n / 2") == ("numeric", [Decimal("2.5")])
     assert read("n = '5'") == ("bool", [True])
     writer.execute("""INSERT INTO docs VALUES ('b', {"n": 0.5})""")
     with pytest.raises(psycopg.NotSupportedError) as raised:

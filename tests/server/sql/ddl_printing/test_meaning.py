@@ -12,7 +12,7 @@ from kvql_shell.main import main
 
 from kvql.client import Client, connect
 from kvql.errors import Error
-from kvql.language.dialects import KVQL, POSTGRES, Dialect, by_pragma
+from kvql.language.dialects import FROZEN, KVQL, POSTGRES, Dialect, by_pragma
 from tests.repetitions import enough
 from tests.server.sql.ddl_printing import schemas
 from tests.server.sql.ddl_printing.schemas import DIALECTS, answer, behaviour, run
@@ -159,3 +159,12 @@ def test_a_view_keeps_its_answer_after_renames() -> None:
                     wrong.append((views[name], text))
                 run(client, "DROP VIEW shown")
             assert wrong == []
+
+
+def test_an_expression_without_a_translation_is_reported() -> None:
+    with connect(":memory:") as client:
+        run(client, "CREATE TABLE t (at timestamp, CHECK (at::text LIKE '%T00:00:00Z'))", FROZEN)
+        client.dialect = POSTGRES
+        result = client.run("SHOW CREATE TABLE t")
+        assert f"/* {COMMENT}" in next(iter(result.rows))[0]
+        assert [one.message[:45] for one in result.notices] == ["the printed definition may behave differently"]

@@ -29,6 +29,8 @@ DEVIATIONS: dict[str, tuple[str, str]] = {
     "12345.678::numeric(10,-2)": ("ERROR", errors.SYNTAX),
     # the text of a timestamp is PostgreSQL's, but the recording has rewritten this one
     "concat('a', TIMESTAMP '2026-01-02T03:04:05Z')": ("TEXT", "a2026-01-02 03:04:05+00"),
+    # PostgreSQL has no such function
+    "round(2.5e0, 1)": ("DECIMAL", "2.5"),
     # an interval does not keep days and hours apart
     "extract(hour FROM interval '36 hours')": ("DECIMAL", "12"),
     # a template needs no digit before the point
