@@ -154,20 +154,22 @@ def _loop(random: Random, field: str) -> tuple[str, str, list[Path]]:
 
 def _assignment(random: Random, field: str) -> tuple[str, str]:
     """Return an assignment, and the jq for its pairs of path and value."""
-    values = [("$n", "$n"), ("@n", "$old.n"), ('{"k": [1, null]}', '{"k": [1, null]}')]
+    values = [("$n", "$n"), ("@n", '$old | member("n")'), ('{"k": [1, null]}', '{"k": [1, null]}')]
     if field == "meta" and random.random() < 0.5:
         patch = json.dumps(document(random, 0.4))
         return f"@meta = json_patch(@meta, {patch})", f'[["meta"], (.meta | patched({patch}))]'
     if random.random() < 0.3:
         target = random.choice([one for one in _ARRAYS if one.steps[0] == field and -1 not in one.steps]).items
         text, program = random.choice(values)
-        return f"{target.text()} = {text}", f"({target.assigned} | [., {program}])"
+        return f"{target.text()} = {text}", f"({target.assigned} | ({program}) as $new | [., $new])"
     loop, items, inside = _loop(random, field)
     target = random.choice([one for one in inside if -1 not in one.steps])
     if target.shape is int and not target.wild:
-        values += [(f"{target.text('i')} + $n", f"({target.value} | known(. + $n))")] * 4
+        values += [(f"{target.text('i')} + $n", f"{target.places} | known(. + $n)")] * 4
     text, program = random.choice(values)
-    pairs = f"(path({items}) as $at | getpath($at) | {target.assigned} as $rest | [$at + $rest, {program}])"
+    # a program that reads a missing field has no output, so its target stays as it is
+    places = f"path({items}) as $at | getpath($at) | {target.assigned} as $rest"
+    pairs = f"({places} | ({program}) as $new | [$at + $rest, $new])"
     return f"{target.text('i')} = {text} {loop}", pairs
 
 

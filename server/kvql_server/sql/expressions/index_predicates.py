@@ -214,7 +214,8 @@ class _Reader:
         subject = term.subject
         if comparison.is_negated or comparison.operator not in _COMPARISONS or (field := self._field(subject)) is None:
             return None
-        if field.type.sql == _JSONB and (formula_in(field.path) or self._rules.keeps_json_null(field.type)):
+        has_json_scalars = self._rules.for_operands((field.type,)).dialect.has_json_scalars
+        if field.type.sql == _JSONB and (formula_in(field.path) or has_json_scalars):
             if comparison.operator in _RANGES or not field.path:
                 return None
             field = field._replace(as_json=True)

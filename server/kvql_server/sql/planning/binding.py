@@ -263,11 +263,12 @@ class Binder:
 def _halves_of_mixed_list(node: Node) -> list[list[Node]]:
     """Split ``field IN (…)`` if its list has numbers and other items, because only a number converts the field."""
     subject, *items = node.children
-    if subject.reference is None or subject.reference.found.declared is not None:
+    found = None if subject.reference is None else subject.reference.found
+    if found is None or found.declared is not None or found.column not in ("value", ""):
         return []
     numbers = [one for one in items if one.op == pb.OP_CONSTANT and one.value_type in (int, Decimal, float)]
     others = [one for one in items if one.op != pb.OP_CONSTANT or one.value_type not in (int, Decimal, float)]
-    is_mixed = numbers and any(one.op != pb.OP_CONSTANT or one.value_type is str for one in others)
+    is_mixed = numbers and any(one.slots or (one.op == pb.OP_CONSTANT and one.value_type is str) for one in others)
     return [[subject, *numbers], [subject, *others]] if is_mixed else []
 
 
