@@ -23,7 +23,8 @@ from tests.servers import Server
 TABLE = """CREATE TABLE t (id int PRIMARY KEY, day date, at timestamp, days date[], note text);
 INSERT INTO t (id, day, at, days) VALUES (1, '2026-01-05', '2026-01-05', '{2026-01-06,NULL}');"""
 DAY, MIDNIGHT = date(2026, 1, 5), datetime(2026, 1, 5, tzinfo=UTC)
-TYPES = """CREATE TABLE all_types (id int PRIMARY KEY, s smallint, wide int, n numeric(8, 2), day date, at timestamp,
+TYPES = """PRAGMA rules = kvql_0_10; -- only these rules store a number that is too wide for its column
+CREATE TABLE all_types (id int PRIMARY KEY, s smallint, wide int, n numeric(8, 2), day date, at timestamp,
     zoned timestamptz, clock time, laps int[], days date[], grid int[], doc jsonb, blank numeric(5, 1), ok boolean);
 INSERT INTO all_types VALUES (1, 2, 5000000000, 1.5, '2026-01-05', '2026-01-05 10:00', '2026-01-05 10:00Z', '10:30',
     '{1,NULL}', '{2026-01-06}', '{{1},{2}}', '{"a": 1}', NULL, NULL);

@@ -566,7 +566,9 @@ class Builder(CodeWriter):
         """Translate an operator under the rules that its operands call for."""
         rules = self.rules
         if rules.dialect.for_documents is not None and untyped.are_for_documents(step, name, children):
-            given = untyped.for_documents(self, step, name, children)
+            given = [
+                self._beside_document(one) if untyped.needs_plain_form(step, name, one) else one for one in children
+            ]
             self.rules = OWN
         else:
             given = untyped.for_postgres(rules, children)
@@ -574,6 +576,11 @@ class Builder(CodeWriter):
             return self._by_dialect(step, name, given, plain)
         finally:
             self.rules = rules
+
+    def _beside_document(self, item: Item) -> Item:
+        from kvql_server.sql.expressions.postgres.conversions import beside_document
+
+        return beside_document(self, item)
 
     def _by_dialect(self, step: pb.Step, name: str, children: list[Item], plain: Callable[[list[Item]], Item]) -> Item:
         """Translate an operator. The types that KVQL has only from PostgreSQL always follow its rules."""

@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from operator import attrgetter
-from types import NoneType
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.language.dialects import Dialect
@@ -19,12 +18,11 @@ from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import SQL_TYPES, named
-from kvql_server.sql.expressions import result_types
 from kvql_server.sql.expressions.code_fragments import AS_WRITTEN, OF_ROW, OR_FIELD, Item
 from kvql_server.sql.expressions.comparands import path_to
 from kvql_server.sql.expressions.library import operators
 from kvql_server.sql.expressions.library.operand_coercion import NUMBERS
-from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, OperandType, of_type
+from kvql_server.sql.expressions.library.operand_types import OperandType, of_type
 from kvql_server.sql.expressions.library.spelt_values import spelt_number
 from kvql_server.sql.expressions.library.surprises import Comparison
 from kvql_server.sql.expressions.trees import SUBQUERY, Node
@@ -242,30 +240,11 @@ def _spells_number(item: Item) -> bool:
     return item.is_given and item.known is not None and type(spelt_number(item.known.value)) is not str
 
 
-def for_documents(builder: Builder, step: pb.Step, name: str, operands: list[Item]) -> list[Item]:
-    """Prepare the typed operands of an operator that follows the rules for documents."""
-    is_joined = step.op == pb.OP_CONCAT or name in _JOINING
-    return [_beside_document(builder, item, is_joined=is_joined) for item in operands]
-
-
-def _beside_document(builder: Builder, item: Item, *, is_joined: bool) -> Item:
-    is_spelt = is_joined and item.type.only in _SPELT_BY_POSTGRES and not item.type.is_untyped
-    has_json_null = item.type.declared is not None and item.type.is_json and not item.rows
-    if not (is_spelt or has_json_null):
-        return item
-    from kvql_server.sql.expressions.postgres import conversions
-
-    if is_spelt:
-        builder.needs_rows = True
-        return conversions.as_text(builder, item)
-    plain = conversions.as_plain(builder, item)
-    sql = conversions.sql_of(item)
-    if item.is_constant:
-        is_null = plain.kind is NoneType and item.kind is not NoneType
-        return replace(plain, type=result_types.of_json_constant(plain.type, sql, is_null=is_null))
-    if item.node is not None and (item.node.is_cast or item.node.name in ("to_json", "to_jsonb")):
-        return replace(plain, type=AS_JSON_TYPE.with_sql(sql))
-    return replace(plain, type=item.type)
+def needs_plain_form(step: pb.Step, name: str, item: Item) -> bool:
+    """Return whether a typed operand must be converted for an operator that follows the rules for documents."""
+    if item.type.only in _SPELT_BY_POSTGRES and not item.type.is_untyped:
+        return step.op == pb.OP_CONCAT or name in _JOINING
+    return item.type.declared is not None and item.type.is_json and not item.rows
 
 
 def for_postgres(rules: Rules, operands: list[Item]) -> list[Item]:

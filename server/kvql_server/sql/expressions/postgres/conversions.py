@@ -6,17 +6,18 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
+from types import NoneType
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.values import Type, from_micros, type_of, zones
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
-from kvql_server.sql.expressions import calls, value_operators
+from kvql_server.sql.expressions import calls, result_types, value_operators
 from kvql_server.sql.expressions.code_fragments import Item, deepest
 from kvql_server.sql.expressions.comparands import converted
 from kvql_server.sql.expressions.library import arrays, casts, functions, implicit, json_scalars, operand_types
 from kvql_server.sql.expressions.library.operand_coercion import DAYS_FROM_NOW
-from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, MEMBER_TYPE, Origin, of_type
+from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, FIELD_TYPE, MEMBER_TYPE, Origin, of_type
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.library.types.array_types import Array
@@ -402,3 +403,19 @@ def clashing(items: Sequence[Item]) -> list[str]:
         others = [*enums.values(), *[title for category, title in found.items() if category != "S"]]
         return others if others[1:] else []
     return [*found.values()] if len(found) > 1 and found.keys() != {"D", "S"} else []
+
+
+def beside_document(builder: Builder, item: Item) -> Item:
+    """Convert a typed operand for an operator that follows the rules for documents: JSON to its plain value, and a
+    time or an interval to its text."""
+    if not item.type.is_json:
+        builder.needs_rows = True
+        return as_text(builder, item)
+    plain = as_plain(builder, item)
+    sql = sql_of(item)
+    if item.is_constant:
+        is_null = plain.kind is NoneType and item.kind is not NoneType
+        return replace(plain, type=result_types.of_json_constant(plain.type, sql, is_null=is_null))
+    if item.node is not None and (item.node.is_cast or item.node.name in ("to_json", "to_jsonb")):
+        return replace(plain, type=AS_JSON_TYPE.with_sql(sql))
+    return replace(plain, type=item.type)

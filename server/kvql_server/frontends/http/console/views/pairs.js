@@ -88,7 +88,8 @@ function valueInputs(cell) {
     if (type.value === "text") return literal(read());
     if (type.value === "bytes") return `decode(${literal(read().trim())}, 'hex')`;
     if (type.value === "json") check?.();
-    return `${literal(read().trim())}::${type.value}`;
+    const sql = type.value === "integer" ? "bigint" : type.value; // an SQL integer has only 32 bits
+    return `${literal(read().trim())}::${sql}`;
   };
   const input = cell?.$json ? area : el("label", isEscaped ? "Value, as a JSON string" : "Value", area);
   return { inputs: [input, el("label", "Type", type)], written };
