@@ -101,7 +101,12 @@ def test_every_statement_has_the_same_rules(con: kvql.Connection, kind: str) -> 
     for value in VALUES:
         found = {write: _outcome(con, write, value) for write in WRITES}
         found = {write: outcome for write, outcome in found.items() if outcome}
-        assert len(set(found.values())) == 1, (kind, value, found)
+        outcomes = set(found.values())
+        if kind in ("TEXT", "VARCHAR(3)") and not isinstance(value, str) and len(outcomes) > 1:
+            # as in PostgreSQL, an assigned value becomes a string, but the member of a whole value must be one
+            assert found["PUT"] == "42804", (kind, value, found)
+            outcomes.remove("42804")
+        assert len(outcomes) == 1, (kind, value, found)
 
 
 @pytest.mark.parametrize("write", [r for r in WRITES if "computed" not in r and r != "INSERT by position"])

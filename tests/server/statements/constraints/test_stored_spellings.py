@@ -5,6 +5,7 @@ from kvql_server.sql.expressions.library.types import network, texts
 from kvql_server.transaction import bulk_writes, write_set
 
 import kvql
+from kvql.language.dialects import FROZEN
 from tests.server.statements.constraints.test_corrected_meanings import forget_definitions
 from tests.server.tools.test_store_tools import run
 
@@ -126,6 +127,7 @@ def test_a_corrected_parent_takes_only_its_own_children(tmp_path, constraint):
                 INSERT INTO t VALUES (1, 'a'), (2, 'a '); INSERT INTO child SELECT * FROM t""")
     forget_definitions()
     with kvql.connect(tmp_path, autocommit=True) as con:
+        con._client.dialect = FROZEN  # only these rules show the padding
         for both, expected in (("'x' || id", ["x1", "x2"]), ("CASE id WHEN 1 THEN 'x' ELSE v END", ["x", "a "])):
             con.execute(f"UPDATE t SET v = {both}")
             assert [v for (v,) in con.execute("SELECT v FROM child ORDER BY id")] == expected
