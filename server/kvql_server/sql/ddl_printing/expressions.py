@@ -103,6 +103,8 @@ class Expressions:
     def order(self, node: ast.Order, expression: ast.Expression) -> ast.Order:
         nulls_first = node.nulls_first
         meant = self.translation.source.puts_nulls_first(descending=node.descending)
+        if self.translation.source.reads_spelt_values and _count_arrows(expression) > _count_arrows(node):
+            meant = False  # a dotted path has become ``->``, but its missing values must still come last
         if nulls_first is None and meant != self.translation.reader.puts_nulls_first(descending=node.descending):
             nulls_first = meant
         return ast.Order(expression, node.descending, nulls_first)
@@ -212,3 +214,9 @@ def _without_table(column: ast.Column) -> ast.Column:
 def _type_of_clock(word: str) -> SqlType:
     names = {"current_date": "date", "current_timestamp": "timestamptz", "localtimestamp": "timestamp"}
     return named(names.get(word, "any"))
+
+
+def _count_arrows(root: ast.Expression | ast.Order) -> int:
+    operators = [one.name for one in root.walk() if isinstance(one, ast.Call)]
+    operators += [sign for one in root.walk() if isinstance(one, ast.Chain) for sign, _ in one.rest]
+    return sum(name in ("->", "->>") for name in operators)

@@ -80,6 +80,8 @@ def create_views(client: Client, seed: int, count: int, step: int = 1) -> dict[s
         for dialect in WRITERS:
             name = f"v{at}_{dialect.name}"
             try:
+                if dialect is KVQL:  # a view accepts a mistake that its query would be refused for
+                    run(client, text)
                 run(client, f"CREATE VIEW {name} {'(first) ' * (at % 3 == 0)}AS {text}", dialect)
                 run(client, f"SELECT * FROM {name}")
             except Error:

@@ -22,7 +22,7 @@ from tests.server.sql.ddl_printing.schemas import answer, behaviour, inserts, pl
 
 pytestmark = pytest.mark.long
 TABLES = [f"t{seed}" for seed in range(4)]
-ONLY_KVQL = r"""QUALIFY|max\(doc|^postgres.*(doc\.\w|[ (][\[{]|36h|\^=|'Bern')"""
+ONLY_KVQL = r"""QUALIFY|max\(doc|^postgres.*(doc\.\w|[ (][\[{]|36h|\^=|'Bern')|^kvql:.*'Bern'"""
 """Matches the views that PostgreSQL refuses."""
 
 

@@ -60,8 +60,7 @@ def test_a_shown_view_gives_the_same_answer(source: Any, reader: Dialect) -> Non
     refused = [name for name in views if "SQL arrays count from 1" in texts[name]]
     assert all(views[name].startswith("postgres: ") and reader is KVQL for name in refused)
     wrong = [name for name in views if found[name] != answers[name] and COMMENT not in texts[name]]
-    # a view may compare a number of days with an interval, which PostgreSQL's rules refuse
-    wrong = [name for name in wrong if name not in refused and "integer > interval" not in texts[name]]
+    wrong = [name for name in wrong if name not in refused]
     assert [(views[name], texts[name], found[name], answers[name]) for name in wrong] == []
     assert [text for text in doubted if "AT TIME ZONE" not in text and "<<" not in text] == []
 

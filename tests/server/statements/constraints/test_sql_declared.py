@@ -102,10 +102,10 @@ def test_every_statement_has_the_same_rules(con: kvql.Connection, kind: str) -> 
         found = {write: _outcome(con, write, value) for write in WRITES}
         found = {write: outcome for write, outcome in found.items() if outcome}
         outcomes = set(found.values())
-        if kind in ("TEXT", "VARCHAR(3)") and not isinstance(value, str) and len(outcomes) > 1:
-            # as in PostgreSQL, an assigned value becomes a string, but the member of a whole value must be one
-            assert found["PUT"] == "42804", (kind, value, found)
-            outcomes.remove("42804")
+        if kind in ("TEXT", "VARCHAR(3)", "JSON") and len(outcomes) > 1:
+            # As in PostgreSQL, an assignment converts its value. The member of a whole value must already fit.
+            assert found["PUT"] in ("42804", "22P02"), (kind, value, found)
+            outcomes -= {"42804", found["PUT"]}
         assert len(outcomes) == 1, (kind, value, found)
 
 

@@ -49,7 +49,7 @@ def for_constants(kind: type, type_name: str, rules: Rules) -> Callable[[Any, in
     if kind is str:
         return partial(_with_words_read, target, rules) if target.category == "D" else None
     if kind is Json:
-        return partial(_literal_text, rules) if target.category == "S" else None
+        return partial(_literal_text, rules) if target.category == "S" and not rules.dialect.has_editions else None
     if issubclass(kind, float) and rules.dialect.has_editions:
         return None  # a float from Python keeps all its digits, and its NaN means NULL
     stored = next((stored for base, stored in _SOURCES.items() if issubclass(kind, base)), None)
