@@ -152,8 +152,10 @@ def test_a_view_keeps_its_answer_after_renames() -> None:
         for reader in DIALECTS:
             wrong = []
             for name in views:
-                [(text,)] = run(client, f"SHOW CREATE VIEW {name}", reader)
-                run(client, text.replace(f"VIEW {name} ", "VIEW shown ", 1), reader)
+                lines = [text for (text,) in run(client, f"SHOW CREATE VIEW {name}", reader)]
+                [text] = [line for line in lines if not line.startswith("PRAGMA")]
+                rules = FROZEN if "kvql_0_10" in lines[0] and lines[0] != text else reader
+                run(client, text.replace(f"VIEW {name} ", "VIEW shown ", 1), rules)
                 if COMMENT not in text and answer(client, "shown") != present[name]:
                     wrong.append((views[name], text))
                 run(client, "DROP VIEW shown")

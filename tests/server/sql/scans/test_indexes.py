@@ -87,6 +87,8 @@ def answers(connection: Any, asked: str, parameters: Sequence[Any] = ()) -> list
     it does not notice that a field exists in no pair."""
     out: list[Any] = []
     for namespace in ("plain", "indexed"):
+        if is_inside := connection.transaction_state != "none":
+            connection.execute("SAVEPOINT before_answer")  # an error in one namespace must not fail the other
         try:
             cursor = connection.execute(asked.replace(" NS", f" {namespace}"), parameters)
             rows = cursor.fetchall() if cursor.description else cursor.rowcount
@@ -94,6 +96,8 @@ def answers(connection: Any, asked: str, parameters: Sequence[Any] = ()) -> list
             out.append((repr(rows), notices))
         except kvql.Error as e:
             out.append((f"ERROR {e.sqlstate}", e.message.replace(namespace, "ns")))
+            if is_inside:
+                connection.execute("ROLLBACK TO SAVEPOINT before_answer")
     return out
 
 
