@@ -134,7 +134,9 @@ def test_random_statements_give_the_same_answers(connection: Any, seed: int) -> 
         plain, indexed = answers(connection, asked)
         if " AND " in asked:  # the index does not read all pairs that would cause notices
             plain, indexed = plain[:1], indexed[:1]
-        assert plain == indexed, asked
+        # nor must it refuse because of a pair that the other condition excludes
+        is_spared = " AND " in asked and plain[0] == "ERROR 42883" and indexed[0] == "[]"
+        assert plain == indexed or is_spared, asked
         found += plain[0].startswith("[(")
         if inside and plain[0].startswith("ERROR"):
             connection.execute("ROLLBACK")
