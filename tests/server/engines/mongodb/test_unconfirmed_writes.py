@@ -109,7 +109,7 @@ def test_quotas_and_eviction(two):
 def test_a_discarded_attempt_does_not_change_lastval(two, options, count):
     one, other, name = two
     one.execute(f"CREATE TABLE {name}o (id serial PRIMARY KEY)")
-    one.execute(f"CREATE TABLE {name}l (id serial PRIMARY KEY, previous bigint) {options}")
+    one.execute(f"CREATE TABLE {name}l (previous bigint, id serial PRIMARY KEY) {options}")
     for order in range(1, ROUNDS):
         other.execute(f"INSERT INTO {name}o DEFAULT VALUES")
         one.execute(f"INSERT INTO {name}l (previous) VALUES (NULL)")
@@ -120,7 +120,7 @@ def test_a_discarded_attempt_does_not_change_lastval(two, options, count):
 
 def test_lastval_after_conflicts(two):
     one, other, name = two
-    one.execute(f"CREATE TABLE {name}l (id serial PRIMARY KEY, previous bigint)")
+    one.execute(f"CREATE TABLE {name}l (previous bigint, id serial PRIMARY KEY)")
 
     def insert(connection):
         [(last,)] = rows(connection, f"INSERT INTO {name}l (previous) VALUES (NULL) RETURNING id")
