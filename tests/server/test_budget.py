@@ -21,6 +21,7 @@ from kvql_server.system.clock import SystemClock
 from kvql_server.system.os_calls import native
 
 import kvql
+from kvql.client.open_blocks import outside_blocks
 from kvql.hosts import signals
 from tests.checkout import ROOT
 from tests.server.frontends.redis.generated import Link
@@ -117,6 +118,13 @@ def statements(con):
         "INSERT": lambda n: con.execute("INSERT INTO jobs VALUES (?, ?, ?)", (next(ids), "new", 0)),
         "PUSH and POP": lambda n: (con.execute("PUSH ? ?", ("q", "job")), con.execute("POP ?", ("q",))),
     }
+
+
+@pytest.fixture(autouse=True)
+def no_block_is_open():
+    """Writes are checked while a ``transaction()`` block is open, and an earlier test may have abandoned one."""
+    with outside_blocks():
+        yield
 
 
 @pytest.fixture(autouse=True)

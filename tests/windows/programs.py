@@ -101,8 +101,8 @@ def tasks() -> None:
     """A transaction waits for another one. ``os.kill(process, 0)`` would send Ctrl-C."""
 
     async def add(con: kvql.aio.Connection) -> None:
-        async with con.transaction():
-            await con.execute("UPSERT n (coalesce(value, 0) + 1)")
+        async with con.transaction() as tx:
+            await tx.execute("UPSERT n (coalesce(value, 0) + 1)")
             await asyncio.sleep(0.02)
 
     async def both(target: str) -> None:
