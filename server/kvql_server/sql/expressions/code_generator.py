@@ -76,6 +76,7 @@ from kvql_server.sql.expressions.memory_metering import ROW_BYTES_MAX, operand_b
 from kvql_server.sql.expressions.python_code_writer import CodeWriter
 from kvql_server.sql.expressions.scope import ARRAY, FIELDS, Columns, Found, Scope, source_of
 from kvql_server.sql.expressions.trees import (
+    AS_FIELD,
     AS_KEY,
     CASTS,
     QUERIES,
@@ -536,6 +537,8 @@ class Builder(CodeWriter):
             return view_dialect_boundaries.result(self, step, children)
         if node.value is not None:
             item = own_order.applied(self, node.value, children[0])
+            if node.name == AS_FIELD:
+                return replace(item, type=FIELD_TYPE)
             return comparands.with_key_type(item, children[0]) if node.name == AS_KEY else item
         if any(child.label for child in children):
             labelled = [(child.label, replace(child, label="")) for child in children]

@@ -244,7 +244,10 @@ def equality(
 def refuse_mismatch(builder: Builder, subject: Item, others: Sequence[Item]) -> None:
     """Raise 42883 if the type of a column or expression shows that it can never match one of the others."""
     # The PostgreSQL port has checked the types already, and its catalog compares some that KVQL stores differently.
-    for other in others if builder.may_refuse and builder.reports_slips and builder.rules.dialect.has_editions else ():
+    dialect = builder.rules.dialect
+    is_new_definition = builder.call is not None and dialect.reads_spelt_values and not builder.is_stored
+    refuses = (builder.may_refuse or is_new_definition) and builder.reports_slips and dialect.has_editions
+    for other in others if refuses else ():
         if can_be_equal(subject, other) or (subject.is_constant and other.is_constant):
             continue
         if _adds_string(subject) or _adds_string(other):

@@ -45,6 +45,8 @@ NAMED: Final = FIELDS | CASTS | {pb.OP_COLUMN, pb.OP_CALL, pb.OP_FOR, pb.OP_ITEM
 NO_OPERANDS: Final = STARS | QUERIES | {pb.OP_CONSTANT, pb.OP_COLUMN}
 AS_KEY: Final = "as_key"
 """The name of the call that ``planning.key_operands`` puts around a value that is compared with a key."""
+AS_FIELD: Final = "as_field"
+"""The name of the call with which ``planning.document_operands`` makes a string from a document untyped again."""
 _COLUMN: Final = pb.Step(op=pb.OP_COLUMN, arity=1)
 
 
@@ -76,6 +78,8 @@ class Slot:
     """Whether the values are positions in an array, counted from 1."""
     expression: Node | None = None
     """The expression that computes the values, unless it contains a subquery."""
+    made_from: Sequence[Slot] = ()
+    """The slots whose values it passes on, as a column of WITH or UNION does."""
     is_from_documents: bool = False
     """Whether the values are computed from documents, files or reports rather than from declared columns alone."""
     is_key: bool = False
@@ -195,8 +199,8 @@ class Node:
 
     @property
     def written(self) -> Node:
-        """The operand of ``AS_KEY``, or any other node itself."""
-        return self.children[0] if self.name == AS_KEY and self.value is not None else self
+        """The operand of ``AS_KEY`` or ``AS_FIELD``, or any other node itself."""
+        return self.children[0] if self.name in (AS_KEY, AS_FIELD) and self.value is not None else self
 
     @property
     def results(self) -> list[int]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
@@ -23,8 +24,9 @@ from kvql_server.sql.expressions.comparands import path_to
 from kvql_server.sql.expressions.library import operators
 from kvql_server.sql.expressions.library.operand_coercion import NUMBERS
 from kvql_server.sql.expressions.library.operand_types import OperandType, of_type
-from kvql_server.sql.expressions.library.spelt_values import spelt_number
+from kvql_server.sql.expressions.library.spelt_values import chosen_as_spelt, spelt_number
 from kvql_server.sql.expressions.library.surprises import Comparison
+from kvql_server.sql.expressions.library.type_mismatch_detection import time_of
 from kvql_server.sql.expressions.trees import SUBQUERY, Node
 from kvql_server.sql.expressions.weights import COMPARISONS
 
@@ -159,6 +161,29 @@ def ordering(builder: Builder, function: str, operands: Sequence[Item], *, is_co
     if len(columns) < 2 or not (builder.checks_mistakes and may_mix([item.type for item in operands])):
         return function
     return builder.bind(_comparison_of(operands).ordering(getattr(operators, function), is_condition=is_condition))
+
+
+def extreme(builder: Builder, choose: Callable[..., Any], operands: Sequence[Item], arguments: str) -> str:
+    """Return the code for ``greatest`` or ``least``, which compare their operands as ``<`` does."""
+    types = [item.type for item in operands]
+    constants = [item.known for item in operands if item.known is not None]
+    has_strings = any(one.is_untyped and Type.TEXT in one.stored and not one.times for one in types)
+    if has_strings and builder.rules.dialect.reads_spelt_values and not has_typed_json(types):
+        if any(one.kind in operators.NUMBERS for one in constants):
+            choose = partial(chosen_as_spelt, spelt_number, choose)
+        elif constants and builder.constants.derive(_has_time, *constants).value:
+            choose = partial(chosen_as_spelt, _spelt_time, choose)
+        elif builder.checks_mistakes and may_mix(types) and len(operands) - len(constants) > 1:
+            return f"{builder.bind(_comparison_of(operands).extreme(choose))}(skipped, {arguments})"
+    return f"{builder.bind(choose)}({arguments})"
+
+
+def _has_time(*constants: Any) -> bool:
+    return any(map(time_of, constants))
+
+
+def _spelt_time(value: Any) -> Any:
+    return time_of(value) or value
 
 
 def first_mismatch(builder: Builder) -> Comparison | None:

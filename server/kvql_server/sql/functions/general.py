@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.values import Type, type_of
 from kvql.values.sql_types import OF_STORED, SQL_TYPES
-from kvql_server.sql.expressions import branches, calls, comparands, conditions, own_order
+from kvql_server.sql.expressions import branches, calls, comparands, conditions, own_order, untyped
 from kvql_server.sql.expressions.code_fragments import PIECE, WIDE, Item, deepest
 from kvql_server.sql.expressions.library import casts, implicit
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
@@ -170,8 +170,9 @@ def greatest(*values: Any) -> Any:
 
 def _extreme(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
     met = branches.checked(builder, comparands.meet_all(builder, operands))
-    compute = builder.bind(own_order.choosing(builder, builder.checked(function.call), met))
-    return branches.one_of(builder, f"{compute}({comparands.arguments(builder, met)})", deepest(met, 3), met)
+    choose = own_order.choosing(builder, builder.checked(function.call), met)
+    code = untyped.extreme(builder, choose, met, comparands.arguments(builder, met))
+    return branches.one_of(builder, code, deepest(met, 3), met)
 
 
 define(

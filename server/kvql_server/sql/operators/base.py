@@ -183,6 +183,7 @@ class Context:
     def like(self, *slots: Slot) -> Slot:
         """Return a new slot that can hold the values of all these."""
         made = self.slot(united([slot.type for slot in slots]), slots[0].name)
+        made.made_from = slots
         made.is_from_documents = any(slot.is_from_documents for slot in slots)
         if self.describes:
             self.made_of[made] = [*dict.fromkeys([node for slot in slots for node in self.made_of.get(slot, ())])]

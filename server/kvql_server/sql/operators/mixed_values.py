@@ -62,6 +62,16 @@ def of_extreme(function: str, slot: Slot, name: str, groups: Sequence[Slot] = ()
     return MixedValues(slot, name, BOTH, partial(_has_other_extreme, min if function == "min" else max), groups)
 
 
+def of_running_extreme(slot: Slot, name: str, groups: Sequence[Slot]) -> MixedValues:
+    return MixedValues(slot, name, BOTH, _is_any_number_after_string, groups)
+
+
+def _is_any_number_after_string(values: list[Any]) -> bool:
+    numbers = [one for one in values if kind_of(one) == NUMBER and one == one]
+    spelt = [spelt_number(one) for one in values if spelt_number(one) is not one]
+    return bool(numbers and spelt) and max(numbers) > min(spelt)
+
+
 def _are_numbers_misordered(values: list[Any]) -> bool:
     strings = sorted({one for one in values if type(one) is str and kind_of(one)})
     if not strings:

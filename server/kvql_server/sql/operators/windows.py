@@ -22,6 +22,7 @@ from kvql_server.sql.operators.batches import BATCH_ROWS, Batch
 from kvql_server.sql.operators.sorting import SortKey
 
 if TYPE_CHECKING:
+    from kvql_server.sql.operators.mixed_values import MixedValues
     from kvql_server.sql.operators.spools import Spool
 
 ROWS, RANGE, GROUPS = 1, 2, 3
@@ -119,6 +120,7 @@ class Window(Operator):
         reads = [*partition, *[key.slot for key in order], *[slot for call, _ in calls for slot in call.reads]]
         super().__init__(source.context, [source], reads)
         self._partition, self._order, self.calls = partition, order, calls
+        self.checks: list[MixedValues] = []
 
     @property
     def partition(self) -> Sequence[Slot]:
@@ -131,6 +133,10 @@ class Window(Operator):
     async def run(self) -> Batches:
         self.memory.free()
         stream, slots = self.inputs[0].batches(), self.wanted | self.reads
+        if self.checks:
+            from kvql_server.sql.operators.mixed_values import checked
+
+            stream = checked(stream, self.checks, self.context)
         fits, batches = await self.buffered(stream, slots, [*self._partition, *[key.slot for key in self._order]])
         stream = chained(batches, stream)
         async for batch in self._in_memory(stream) if fits else self._spilled(stream, slots):

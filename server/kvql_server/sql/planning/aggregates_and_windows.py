@@ -276,7 +276,8 @@ def _check_grouped(nodes: Sequence[Node], grouped: set[int], carried: frozenset[
     """Raise 42803 for a column that is neither in GROUP BY nor inside an aggregate. An unknown function around it
     may be a misspelt aggregate, and gets its own error."""
     for node in walk(nodes, lambda one: one.identity not in grouped and not one.kind & AGGREGATE):
-        if node.op == pb.OP_CALL and not node.kind and node.name != "=>" and functions.find(node.name) is None:
+        is_written_call = node.op == pb.OP_CALL and not node.kind and node.value is None
+        if is_written_call and node.name != "=>" and functions.find(node.name) is None:
             raise blamed(unknown(node.name), node)
         if node.reference is not None and node.identity not in grouped and not node.slots <= carried:
             if node.is_array_field:
@@ -591,6 +592,8 @@ def add_windows(flow: Flow, nodes: Sequence[Node], each: Sequence[Slot]) -> None
         clauses = [one.identity for one in node.children[-1].children if one.op != pb.OP_FRAME_END]
         shared.setdefault(tuple(clauses), []).append(node)
     for some in shared.values():
+        from kvql_server.sql.planning import spelling_checks
+
         over = [one for one in some[0].children[-1].children if one.op != pb.OP_FRAME_END]
         partition, order = [one for one in over if one.op != pb.OP_SORT], [one for one in over if one.op == pb.OP_SORT]
         order = [_with_distances(flow, one) for one in order] if any(map(_has_distance, some)) else order
@@ -601,10 +604,16 @@ def add_windows(flow: Flow, nodes: Sequence[Node], each: Sequence[Slot]) -> None
         ]
         slots, keys = [*each, *flow.hashable(flow.slots(inputs)[: len(partition)])], _sort_keys(flow, order)
         calls = [(_call(flow, node), _frame(flow, node.children[-1], keys)) for node in some]
+        sorted_by = [one.children[0] for one in order]
+        checks = spelling_checks.of_sort(flow.last, sorted_by, flow.slots(sorted_by))
+        for call, frame in calls:
+            checks += spelling_checks.of_extreme(flow.context, call, slots, has_frames=bool(keys) or frame != Frame())
         if slots or keys:
             flow.last = Sort(flow.last, [*map(SortKey, slots), *keys])
             flow.last.detail = flow.context.text(over)
-        flow.last = Window(flow.last, slots, keys, calls)
+        flow.last = window = Window(flow.last, slots, keys, calls)
+        window.checks = checks
+        window.reads |= {check.slot for check in checks}
         flow.last.detail = flow.context.text(some)
         flow.known |= {call.node.identity: call.result for call, _ in calls}
         _finish(flow, [call for call, _ in calls])

@@ -12,8 +12,9 @@ from typing import Any
 
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type
+from kvql.values import Json, Type
 from kvql_server.sql.expressions.code_fragments import EVERY
+from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.library.spelt_values import as_key
 from kvql_server.sql.expressions.trees import AS_KEY, Node, Slot
 from kvql_server.sql.operators.base import Context
@@ -23,7 +24,7 @@ Conversion = Callable[[Any], Any]
 
 
 def convert_numbers(context: Context, node: Node) -> None:
-    """Change the operands of ``=``, ``<>`` or IN with a subquery, if one of them is a key."""
+    """Change the operands of ``=``, ``<>``, or IN with a subquery or an array, if one of them is a key."""
     if len(node.children) != 2:
         return
     first, second = node.children
@@ -34,6 +35,17 @@ def convert_numbers(context: Context, node: Node) -> None:
     if is_membership and second.op == pb.OP_ROWS and len(second.value.columns) == 1:
         node.children = [_beside(context, first, second.value.columns[0]), second]
         _convert_rows(context, second, first.plain)
+    elif is_membership and second.field is not None and second.field.declared is None:
+        convert = _conversion_for(context, first.plain)
+        if convert is not None:
+            node.children = [first, _converted(context, second, partial(_converted_items, convert))]
+
+
+def _converted_items(convert: Conversion, value: Any) -> Any:
+    items = json_python(value) if type(value) is Json else None
+    if type(items) is not list or all(type(item) is str for item in items):
+        return value
+    return Json.dump([*map(convert, items)])
 
 
 def _conversion_for(context: Context, slot: Slot | None) -> Conversion | None:

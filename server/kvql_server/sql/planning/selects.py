@@ -203,7 +203,9 @@ def _sort(flow: Flow, clauses: Clauses, slots: Sequence[Slot], ties: Sequence[So
     sort.command = command if count else None
     from kvql_server.sql.planning import spelling_checks
 
-    sort.checks = spelling_checks.of_sort(flow.context, clauses, slots)
+    sort.checks = spelling_checks.of_sort(
+        sort.inputs[0], [one.node for one in orders], slots, clauses.sources.conditions
+    )
     sort.reads |= {check.slot for check in sort.checks}
     flow.last = sort
     if isinstance(scan, Scan):

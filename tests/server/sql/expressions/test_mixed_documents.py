@@ -175,6 +175,11 @@ def test_a_sort_that_would_disagree_with_its_filter_is_refused(index):
             "SELECT max(p)",
             "SELECT max(p) FILTER (WHERE key <> 'a')",
             "SELECT arg_max(key, p)",
+            "SELECT max(p) OVER ()",
+            "SELECT min(p) OVER (ORDER BY key DESC)",
+            "SELECT row_number() OVER (ORDER BY p) WHERE p > 5",
+            "WITH s AS (SELECT key AS k, p FROM main WHERE p > 5) SELECT k FROM s ORDER BY p",
+            "SELECT greatest(x.p, y.p) FROM main x, main y",
         ):
             assert answer(con, Query(text, [], [])) == REFUSED
         cast = Query("SELECT key WHERE p > 5 ORDER BY TRY_CAST(p AS numeric)", [], [])
@@ -199,7 +204,53 @@ def test_documents_have_one_meaning_on_both_ports(rules):
         "SELECT key FROM main WHERE price = ANY (ARRAY[9.99])": [("a",)],
         "SELECT key FROM main WHERE price > 2 + 3": [("a",)],
         "SELECT key FROM main WHERE price IN (9.99, s)": [("a",)],
+        "WITH w AS (SELECT q AS x FROM main) SELECT x / 2 FROM w UNION SELECT (SELECT max(q) FROM main) / 2": [(3.5,)],
+        "SELECT CASE WHEN q > 0 THEN q END / 2, count(q) / 2, q::int / 2 FROM main GROUP BY q": [(3.5, 0, 3)],
+        "SELECT count(*) FROM (SELECT price, at FROM main) s WHERE price > 5 AND at < '2026-01-31 12:00'": [(1,)],
+        "SELECT key FROM main GROUP BY key HAVING max(price) > 5": [("a",)],
+        "SELECT greatest(price, 10), least(price, 10) FROM main": [(10, "9.99")],
+        "SELECT greatest(at, '2026-01-31 12:00') FROM main": [("2026-01-31 12:00",)],
+        "SELECT k.key FROM main m JOIN known k ON k.key = ANY (m.ids)": [("7",)],
+        "SELECT k.key FROM main m, known k GROUP BY k.key, m.q HAVING k.key = m.q": [("7",)],
     }
     with kvql.connect(":memory:", autocommit=True) as con:
-        con.execute('PUT a {"q": 7, "price": "9.99", "s": "x"}')
+        con.execute('PUT a {"q": 7, "price": "9.99", "s": "x", "at": "2026-01-31T13:30:00+02:00", "ids": [7]}')
+        con.execute("INSERT INTO known VALUES ('7', 1), ('8', 2)")
         assert {one: con.executescript(f"PRAGMA rules = {rules}; {one}").fetchall() for one in expected} == expected
+
+
+@pytest.mark.parametrize("rows", [2, 100])
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "UPDATE t SET e = s.e, n = s.n FROM s WHERE s.key = t.key",
+        "MERGE INTO t USING s ON s.key = t.key WHEN MATCHED THEN UPDATE SET e = lower(s.e), n = s.n",
+        "INSERT INTO t SELECT * FROM s ON CONFLICT (key) DO UPDATE SET e = excluded.e, n = excluded.n",
+    ],
+)
+def test_a_field_that_another_source_lacks_is_left_alone(statement, rows):
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.executemany("INSERT INTO t VALUES (?, ?)", [(str(at), {"e": "old", "n": 0}) for at in range(rows)])
+        given = [{"e": None, "n": 1} if at % 2 else {"n": 1} for at in range(rows)]
+        con.executemany("INSERT INTO s VALUES (?, ?)", [(str(at), one) for at, one in enumerate(given)])
+        con.execute(statement)
+        expected = {str(at): {"e": "old"} | one for at, one in enumerate(given)}
+        assert dict(con.execute("SELECT * FROM t").fetchall()) == expected
+
+
+def test_a_prepared_upsert_leaves_a_missing_field_alone():
+    with kvql.connect(":memory:", autocommit=True) as con:
+        upsert = "INSERT INTO main VALUES ('a', ?) ON CONFLICT (key) DO UPDATE SET e = excluded.e"
+        for number in range(policy.AFTER + 3):
+            con.execute(upsert, [{"e": number}])
+            con.execute(upsert, [{}])
+            assert con.get("a") == {"e": number}
+
+
+def test_a_new_view_cannot_have_a_comparison_that_never_matches():
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute("CREATE TABLE t (id int PRIMARY KEY, zip text)")
+        with pytest.raises(kvql.ProgrammingError, match="can never match"):
+            con.execute("CREATE VIEW v AS SELECT * FROM t WHERE zip = 12345")
+        con.executescript("PRAGMA rules = kvql_0_10; CREATE VIEW v AS SELECT * FROM t WHERE zip = 12345")
+        assert con.execute("SELECT * FROM v").fetchall() == []

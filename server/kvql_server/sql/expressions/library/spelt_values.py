@@ -19,6 +19,15 @@ def spelt_number(value: Any) -> Any:
     return value
 
 
+def chosen_as_spelt(read: Callable[[Any], Any], choose: Callable[..., Any], *values: Any) -> Any:
+    """Call a function such as ``greatest``, and let it compare each string as the value that ``read`` finds in it."""
+    if str not in map(type, values):
+        return choose(*values)
+    spelt = [*map(read, values)]
+    chosen = choose(*spelt)
+    return next((value for value, one in zip(values, spelt, strict=True) if one is chosen), chosen)
+
+
 def shortest_spellings(number: int | Decimal | float) -> list[str]:
     """Return the shortest strings that spell a number. All the others only add zeros after the decimal point."""
     exact = Decimal(number)

@@ -120,6 +120,17 @@ class Comparison(NamedTuple):
 
         return checked
 
+    def extreme(self, choose: Callable[..., Any]) -> Callable[..., Any]:
+        """Add a check to ``greatest`` or ``least``. The new function takes ``Skipped`` as its first argument."""
+
+        def checked(skipped: Skipped, *values: Any) -> Any:
+            result = choose(*values)
+            if conflict(map(kind_of, values)) and as_number(result) != choose(*map(as_number, values)):
+                self.report(skipped)
+            return result
+
+        return checked
+
     def error(self, parameters: Mapping[int, Any]) -> Error:
         """Return the error for the statement. See ``OperandPrinter`` for ``parameters``."""
         operands = [name.text(parameters) for name in self.names]

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Container, Sequence
-from typing import Any, Protocol
+from functools import partial
+from typing import TYPE_CHECKING, Any, Protocol
 
 from kvql.language.names import RESERVED
 from kvql.v1 import kvql_pb2 as pb
@@ -16,7 +17,11 @@ from kvql_server.sql.expressions.likely_mistakes import absent, literal, positio
 from kvql_server.sql.expressions.likely_mistakes.absent import Absent, OnlyInItem
 from kvql_server.sql.expressions.likely_mistakes.base import Path, Slip
 from kvql_server.sql.expressions.likely_mistakes.hidden import Hidden
+from kvql_server.sql.expressions.scope import source_of
 from kvql_server.sql.expressions.trees import Node, Slot
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.code_generator import Builder
 
 
 class Target(Protocol):
@@ -84,7 +89,7 @@ class AssignmentCheck:
         """Return the new value without the NULLs that come from missing fields, or ``new`` itself if there are none.
 
         A single value becomes UNCHANGED. The changes of FOR lose the items that must be left alone."""
-        if not self.reads_fields:
+        if not self.reads_fields or new is UNCHANGED:
             return new
         value = new[0] if self._target.rest else new
         if self._target.in_item is None:
@@ -113,6 +118,8 @@ class AssignmentCheck:
 
     def _count_one(self, old: Json, new: Any, skipped: Skipped) -> None:
         target = self._target
+        if new is UNCHANGED:
+            return
         if target.rest:
             new, *subscripts = new
             for mixed in self._from_one if None not in subscripts else ():
@@ -154,6 +161,25 @@ class AssignmentCheck:
         if before is None or (depths and before in (MISSING, [], {})):
             return None
         return next((slip for slip in self._of_document if _at(document, slip.field) is MISSING), None)
+
+
+def missing_elsewhere(builder: Builder, value: Node, old: Container[Slot]) -> str:
+    """Return the code that tests whether a document of another source, such as ``excluded``, lacks a field that a new
+    value needs. Return "" if the value reads no such field. An outer join without a match has no document."""
+    tests = []
+    for start, steps in absent.causes(value):
+        reference = start.reference
+        if reference is None or reference.columns is None or reference.slot in old:
+            continue
+        found = reference.found
+        if found.column == "value" and found.declared is None and not found.clock and (steps or found.path):
+            document, _ = source_of(reference.columns, found)
+            tests.append(f"{builder.bind(partial(_lacks, (*found.path, *steps)))}({document})")
+    return " or ".join(tests)
+
+
+def _lacks(path: Path, document: Any) -> bool:
+    return type(document) is Json and _at(json_python(document), path) is MISSING
 
 
 def _copied_column(value: Node | None, old: Container[Slot]) -> str:

@@ -101,16 +101,26 @@ class Assignments:
         bindings: Bindings = {}
         plain_nodes: list[Node] = []
         self._may_glue = False
+        self._may_skip = False
         for assignment in plan.assignments:
             builder.takes_changes = assignment.target.in_item is not None
             item = _translated(builder, assignment, bindings)
             builder.takes_changes = False
-            if assignment.value in bindings and item is bindings[assignment.value].item:  # it has no conversion
+            is_missing = _missing_elsewhere(builder, assignment, plan)
+            if (
+                not is_missing and assignment.value in bindings and item is bindings[assignment.value].item
+            ):  # it has no conversion
                 plain_nodes.append(assignment.value)
                 self._may_glue |= builder.has_glue
             if assignment.subscripts:
                 # the value of this assignment is a tuple: the new value, and then the rest of the path
                 item = Item(cells(builder, [item, *map(builder.translate, assignment.subscripts)]))
+            if is_missing:
+                self._may_skip = True
+                new = builder.name("t")
+                is_null = f"({new} := {item.code}){'[0]' if assignment.subscripts else ''} is None"
+                code = f"({builder.bind(UNCHANGED)} if {is_null} and ({is_missing}) else {new})"
+                item = Item(code, item.depth + 2)
             items.append(item)
         writes = [write_of(one) for one in plan.assignments if one.target.column in ("", "value")]
         self.effects = Effects(writes, partial(path_in, plan.old), bindings, builder.constants)
@@ -191,6 +201,8 @@ class Assignments:
         if len(entries) < _MANY or not self.new_fields.has_compared or (fields and not self._sets_declared):
             return None
         if self._admission.has_collections and any(validation.is_head(entry.value) for entry in entries):
+            return None
+        if self._may_skip and any(one is UNCHANGED for one in chain.from_iterable(rows)):
             return None
         if self.effects.has_probes:
             rows = [row[:-1] for row in rows]
@@ -500,6 +512,16 @@ class Assignments:
                 rules = self._rules if named(field.type).category != "S" else OWN
                 document[field.name] = assigned(field, kvql(document[field.name]), rules)
         return dump_row(self._admission.fields, document)
+
+
+def _missing_elsewhere(builder: Builder, assignment: Assignment, plan: SetPlan) -> str:
+    """Return the code that tests whether an assignment reads a missing field of another source, or "" if it can't."""
+    target, value = assignment.target, assignment.value
+    if value is None or value.slots.issubset(plan.old.slots) or target.is_edit or not target.holds_json:
+        return ""
+    from kvql_server.sql.expressions.likely_mistakes.assigned import missing_elsewhere
+
+    return missing_elsewhere(builder, value, plan.old.slots) if builder.rules.dialect.writes_only_what_is_named else ""
 
 
 def _keeps_kind(assignment: Assignment) -> bool:
