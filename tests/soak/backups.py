@@ -79,7 +79,10 @@ class Run:
         if self.follower is not None:
             assert self.follower.returncode == -signal.SIGKILL, self.follower.log.read_text()
             self.counts["follower kills"] += 1
-        self.follower = self.launch("backup", self.server.data, self.url, "--follow", "--keep", "2s", killing=0.003)
+        flags = ["--follow", "--keep", "2s"]
+        if self.counts["lost disks"] and not any(one.point for one in backup_reports.read_all(self.server.data)):
+            flags.append("--take-over")
+        self.follower = self.launch("backup", self.server.data, self.url, *flags, killing=0.003)
 
     def start_server(self):
         self.con = self.server.start().connect("main")
@@ -188,9 +191,9 @@ class Run:
         self.stop()
         shutil.rmtree(self.server.data)
         del self.states[self.restore(self.server.data, least) + 1 :]
+        self.counts["lost disks"] += 1
         self.start_server()
         self.states[-1] = self.states[-1]._replace(revision=min(self.states[-1].revision, self.revision()))
-        self.counts["lost disks"] += 1
 
     def begin(self):
         self.start_server()

@@ -12,14 +12,15 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Final
 
 import msgspec
 
 from kvql_server.engines import base
-from kvql_server.system import backup_options, backup_reports
+from kvql_server.system import backup_options, backup_reports, exits
 from kvql_server.system.config import SettingsError
+from kvql_server.system.exits import StartError
 from kvql_server.system.figures import Gauge
 from kvql_server.system.settings import Settings
 
@@ -28,6 +29,8 @@ PAUSE_MAX_S: Final = 60.0
 """The pause before a restart doubles while the process keeps failing by itself."""
 END_S: Final = 10.0
 """The time in which a follower must send the last commits after it was told to end."""
+CHECK_S: Final = 30.0
+"""How long the start waits for a destination that doesn't respond."""
 _LOG: Final = logging.getLogger("kvql.backup")
 
 
@@ -50,6 +53,19 @@ class BackupProcess:
         self._lock = threading.Lock()
         self._watcher = threading.Thread(target=self._watch, name="kvql-backup", daemon=True)
 
+    def check_destination(self) -> None:
+        """Raise StartError if the destination belongs to another store. Call this before opening or creating the store.
+
+        An unreachable destination is no error, because the follower keeps trying.
+        """
+        if not self._url:
+            return
+        command = self._command(follows=False)
+        with suppress(subprocess.TimeoutExpired, OSError):
+            done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=CHECK_S, check=False)
+            if refusal := done.stdout.decode(errors="replace"):
+                raise StartError(f"the server would have no backup: {refusal}", exits.USAGE)
+
     def start(self) -> None:
         if self._url:
             self._watcher.start()
@@ -68,16 +84,18 @@ class BackupProcess:
         if self._watcher.is_alive() or process.returncode:
             _LOG.warning("the backup at %s may be missing the latest commits; run kvql-server backup", self._url)
 
-    def _command(self) -> list[str]:
+    def _command(self, *, follows: bool) -> list[str]:
         settings = self._settings
-        command = [sys.executable, "-P", "-m", "kvql_server.main", "backup", "--follow", "--for-server"]
+        command = [sys.executable, "-P", "-m", "kvql_server.main", "backup", "--for-server"]
         if settings.backup_key_file:
             command.append(f"--key-file={settings.backup_key_file}")
         if settings.backup_no_encryption:
             command.append("--no-encryption")
         if settings.backup_keep:
             command.append(f"--keep={settings.backup_keep}")
-        if settings.backup_interval:
+        if follows:
+            command.append("--follow")
+        if follows and settings.backup_interval:
             command.append(f"--interval={settings.backup_interval}")
         return [*command, "--", settings.data, settings.backup_to]
 
@@ -105,7 +123,7 @@ class BackupProcess:
                 return 0
             # in a session of its own, so that Ctrl-C does not end it before the server's last commit
             process = self._process = subprocess.Popen(
-                self._command(),
+                self._command(follows=True),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.PIPE,

@@ -72,6 +72,8 @@ async def serve(reloader: Reloader, *, print_port: bool) -> int:
     ports = Ports(host, port, print_port)
     if not certs.are_missing(Path(settings.certs)):
         ports.load_certificates(settings)  # if the certificates are invalid, stop before any file is created
+    with startup_step("checking the backup's destination"):
+        backup.check_destination()
     clock = SystemClock()
     damage.watch()
     if settings.in_etcd:

@@ -380,7 +380,9 @@ def reset_time(folder: str, yes: bool) -> None:
 @click.option("--key-file", metavar="FILE", help="Encrypt a continuous backup with the key in this file.")
 @click.option("--no-encryption", is_flag=True, help="Allow an unencrypted backup to S3.")
 @click.option("--keep", metavar="DURATION", help="How long to keep old restore points (remembered, initially 7d).")
-@click.option("--take-over", is_flag=True, help="Take over the backup immediately from the store that wrote it.")
+@click.option(
+    "--take-over", is_flag=True, help="Let a restored or copied store replace the original as the backup's writer."
+)
 @click.option("--for-server", is_flag=True, hidden=True)
 def backup(target: str, to: str, as_of: str | None, partial: bool, **flags: Any) -> None:
     """Back up a store, even while it is in use.
@@ -544,6 +546,9 @@ def _send(
     with _exit_codes(folder):
         options = backup_options.for_writing(url, key_file, no_encryption, keep)
         interval_s = backup_options.seconds_of(interval, "--interval")
+        if for_server and not follow:  # a server asks this before it starts
+            click.echo(following.refusal(folder, options), nl=False)
+            return
         with places.opened(folder):
             if not follow:
                 _send_once(folder, options, take_over=take_over)
@@ -564,9 +569,9 @@ def _send_once(folder: str, options: backup_options.Options, *, take_over: bool)
         try:
             with following.writer(folder, options) as writer, _progress() as writer.sender.show:
                 writer.sender.forces = take_over
-                point = writer.once(lambda sentence: _warn([sentence]))
+                point = writer.once()
             sent = f"{writer.sender.sent_bytes:,} bytes sent"
-            warnings = [writer.rivalry, writer.upkeep_error]
+            warnings = [writer.upkeep_error]
         except base.Locked:
             # a follower keeps its own period, so it cannot take another one
             if not (options.keep_s == 0 or (take_over and options.keep_s is None)):

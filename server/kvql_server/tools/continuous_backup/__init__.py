@@ -10,8 +10,8 @@ is ever changed. Start with ``points``, which defines these objects, and then re
   point, and ``rewinding`` reverts its last commits.
 - ``retention`` removes old points, and protects those that a restore is using.
 - ``admission`` decides whether a store may write to a backup, using the ``marker_files`` in the store's folder.
-  ``heartbeat`` shows whether the last writer is still alive, and ``diverged_timelines`` separates two stores that both
-  claim the backup.
+  ``heartbeat`` shows whether the last writer is still alive, and ``diverged_timelines`` separates two stores that have
+  both written to the backup.
 - ``in_folder`` and ``in_s3`` implement the ``storage_interface``, and ``far_end`` adds timeouts and retries.
   ``sealing`` compresses and encrypts each object.
 """

@@ -1,8 +1,8 @@
 """Detect the diverged timelines (*lines*) of a backup that two stores have written to, and choose one for a restore.
 
-Silence does not prove that a store is lost. If a replaced store returns, it writes a *side line*: a whole backup of its
-own below the URL. So each line has one writer, and neither can harm the other. The points of the main line list the
-replaced stores. ``--take-over`` closes all side lines with one new point.
+Up to 0.10, a restored store could replace a silent one. If the replaced store returned, it wrote a *side line*: a whole
+backup of its own below the URL. The points of the main line list the replaced stores. No new side lines are written,
+but existing ones can be restored. ``--take-over`` closes them all with one new point.
 """
 
 from __future__ import annotations
@@ -19,20 +19,12 @@ from kvql_server.tools.continuous_backup.points import Point, Points, Replaced
 from kvql_server.tools.continuous_backup.storage_interface import PIECES, POINTS, SIGNS, TEMPORARY
 
 
-def open_for(newest: Point | None, store: str) -> Replaced | None:
-    """Return the entry that lets a store write a side line."""
-    entries = () if newest is None else newest.replaced
-    return next((one for one in entries if one.store == store and not one.closed_at), None)
-
-
-def replaced_after(last: Point | None, store: str, now: int, *, forces: bool) -> tuple[Replaced, ...]:
-    """Return the entries for the point that a store writes after ``last``."""
+def replaced_after(last: Point | None, now: int, *, forces: bool) -> tuple[Replaced, ...]:
+    """Return the entries for the point that follows ``last``."""
     if last is None:
         return ()
     if forces:
         return tuple(replace(one, closed_at=one.closed_at or now) for one in last.replaced)
-    if last.store != store:
-        return (*last.replaced, Replaced(last.store, last.number, last.revision, last.until))
     return last.replaced
 
 

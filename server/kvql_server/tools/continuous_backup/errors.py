@@ -6,7 +6,9 @@ from typing import Final
 
 from kvql_server.tools.store_copy.destinations import NoBackup
 
-TAKE_OVER: Final = "choose another URL, or stop the other store and run kvql-server backup once with --take-over"
+TAKE_OVER: Final = (
+    "choose another URL, or run kvql-server backup once with --take-over if this store is meant to replace the other"
+)
 
 
 class Away(NoBackup):
@@ -35,10 +37,6 @@ class StillListed(Denied):
 
 class Refused(NoBackup):
     """This store or key does not fit the backup."""
-
-
-class Waiting(NoBackup):
-    """This store may write only if the last writer stays silent."""
 
 
 class Broken(NoBackup):

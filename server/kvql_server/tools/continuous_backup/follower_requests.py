@@ -33,9 +33,6 @@ def send(folder: str, options: Options, *, forces: bool) -> Point | None:
     if not _ask(marker_files.stem_of(folder, options.address), marker_files.TAKE_OVER if forces else marker_files.SEND):
         return None
     newest = Chooser(points).newest
-    if (entry := diverged_timelines.open_for(newest, store)) is not None:
-        points = points.side_line(entry)
-        newest = Chooser(points).newest
     if newest.store != store:
         raise Refused(f"another store ({newest.store}) has written to {points.url} in the meantime")
     if options.keep_s == 0:

@@ -6,18 +6,19 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from typing import Final
 
 from msgspec.structs import replace
 
-from kvql_server.engines import base
+from kvql_server.engines import base, opening
 from kvql_server.engines.disk import clock_file
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.system.backup_options import Options
 from kvql_server.system.backup_reports import Report
-from kvql_server.tools.continuous_backup import diverged_timelines, heartbeat, marker_files, retention
-from kvql_server.tools.continuous_backup.errors import Denied, Refused, Waiting
+from kvql_server.tools.continuous_backup import admission, diverged_timelines, heartbeat, marker_files, retention
+from kvql_server.tools.continuous_backup.choosing import Chooser
+from kvql_server.tools.continuous_backup.errors import Denied, Refused
 from kvql_server.tools.continuous_backup.marker_files import Marks
 from kvql_server.tools.continuous_backup.points import Point, Points
 from kvql_server.tools.continuous_backup.sending import Sender
@@ -46,16 +47,6 @@ class Writer:
         self._clock = clock_file.join(folder)
         self._report = own.report or Report(points.url, time.time_ns() // 1000)
 
-    @property
-    def rivalry(self) -> str:
-        """A warning if this store writes a side line."""
-        if self.sender.replaced is None:
-            return ""
-        return (
-            f"a restored store took over {self._points.url} while this store was offline, so the backup now contains "
-            "both; run kvql-server backup once with --take-over on the store that you want to keep"
-        )
-
     def send(self) -> Point:
         """Bring the backup up to date, and return its newest point."""
         sender = self.sender
@@ -68,7 +59,7 @@ class Writer:
             point=point.number,
             revision=sender.revision,
             current_at=sender.current_at,
-            error=self.rivalry or self.upkeep_error,
+            error=self.upkeep_error,
             lacks="; ".join(point.lacks),
         )
         return point
@@ -103,24 +94,14 @@ class Writer:
         self.upkeep_error = ""
         return min(filter(None, ends), default=None)
 
-    def once(self, warn: Callable[[str], None] = lambda sentence: None) -> Point:
+    def once(self) -> Point:
         with self._reported():
             self.sender.connect()
             self.sender.find_lost()
-        point = self._send_after_silence(warn)
+        point = self.send()
         self._prune()
-        self._write_report(error=self.rivalry or self.upkeep_error)
+        self._write_report(error=self.upkeep_error)
         return point
-
-    def _send_after_silence(self, warn: Callable[[str], None]) -> Point:
-        try:
-            return self.send()
-        except Waiting as e:
-            warn(str(e))
-        while True:
-            time.sleep(EVERY_S)
-            with suppress(Waiting):
-                return self.send()
 
     # ── following ─────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -134,9 +115,6 @@ class Writer:
         try:
             self._follow(wait, interval_s or EVERY_S)
             point = self.send()
-            self.sender.follows = False
-            with suppress(*_FAILURES):  # without this sign, a moved folder only waits a minute
-                self.sender.show_life()
             _LOG.info("backup stopped; %s has all commits up to revision %d", self._points.url, point.revision)
         finally:
             ended.set()
@@ -150,10 +128,6 @@ class Writer:
             due_s = began_s + EVERY_S
             try:
                 point = self._send_as_requested()
-            except Waiting as e:
-                if failure != str(e):
-                    _LOG.warning("%s", e)
-                failure = str(e)
             except _FAILURES as e:
                 if self._is_final(e):
                     raise
@@ -167,11 +141,10 @@ class Writer:
                     _LOG.info("continuous backup is running; %s has all commits up to revision %d", url, point.revision)
                 failure = ""
                 due_s = began_s + interval_s
-                warnings = (*point.lacks, self.rivalry)
-                for sentence in warnings:
-                    if sentence and sentence not in warned:
+                for sentence in point.lacks:
+                    if sentence not in warned:
                         _LOG.warning("%s", sentence)
-                warned = warnings
+                warned = point.lacks
             if self._pause(wait, due_s):
                 return
 
@@ -257,3 +230,19 @@ def writer(folder: str, options: Options, points: Points | None = None) -> Itera
     store = read_manifest(OsReader(), folder).store
     with closing(Marks(folder, options.address)) as own:
         yield Writer(folder, store, points or Points.at(options), own, options.keep_s)
+
+
+def refusal(folder: str, options: Options) -> str:
+    """Return why the store in a folder, or a new store there, may not write to a backup. The result is empty if it may,
+    or if this can't be determined now, for example because the backup is unreachable."""
+    try:
+        if not opening.has_files(folder):
+            points = Points.at(options)
+            raise admission.of_another_store(points.url, Chooser(points).newest)
+        with writer(folder, options) as opened:
+            opened.sender.check_admission()
+    except Refused as e:
+        return str(e)
+    except _FAILURES as e:
+        _LOG.debug("could not check the backup: %s", e)
+    return ""

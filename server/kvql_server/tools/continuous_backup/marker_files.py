@@ -18,10 +18,11 @@ from kvql_server.engines import base
 from kvql_server.engines.disk.manifest import write_whole
 from kvql_server.engines.disk.os_files import OsFiles, open_lock, open_lock_file
 from kvql_server.engines.disk.program_lock import wait_for
-from kvql_server.system import backup_reports
+from kvql_server.system import backup_reports, file_identity
 from kvql_server.system.backup_options import Address, S3Address
 from kvql_server.system.backup_reports import Report
 from kvql_server.system.os_calls import FileLock, native
+from kvql_server.tools.continuous_backup.points import Point
 
 RESTORED: Final = "restored.json"
 SEND: Final = ".send"
@@ -54,15 +55,28 @@ def restored(folder: str, store: str) -> Restored | None:
     return None
 
 
-def _identity(status: os.stat_result) -> str:
-    """Return a text that no copy of a file shares. Inodes are used again, but nobody can set the ctime."""
-    return f"{status.st_ino}-{status.st_ctime_ns}"
+def _identity(lock: str) -> str:
+    """Return a text that no copy of a lock file shares. Compare two of them with ``is_same_lock``."""
+    status = os.stat(lock)
+    return f"{file_identity.identity(lock)}.{status.st_mtime_ns}-{status.st_ctime_ns}"
+
+
+def is_same_lock(first: str, second: str) -> bool:
+    """Return whether two identities belong to one file.
+
+    Either part is enough. Changing the owner alters the ctime, and some file systems renumber their inodes when they
+    are mounted, but a copy has neither part in common with its original.
+    """
+    first_file, _, first_ctime = first.partition("-")
+    second_file, _, second_ctime = second.partition("-")
+    return first_file == second_file or first_ctime == second_ctime != ""
 
 
 def is_held(path: bytes, identity: str) -> bool:
     """Return whether a process on this machine holds the lock of a ``Marks``."""
+    lock = os.fsdecode(path)
     with suppress(OSError):
-        return _identity(os.stat(path)) == identity and is_locked(os.fsdecode(path))
+        return is_same_lock(_identity(lock), identity) and is_locked(lock)
     return False
 
 
@@ -87,15 +101,20 @@ class Marks:
         self.lock = os.fsencode(f"{stem}.lock")
         self._report_path = f"{stem}.json"
         self._file = _opened(f"{stem}.lock")
+        self._folder_id = str(os.stat(folder).st_ino)
         if self._file is None:
-            self.lock_id = str(os.stat(folder).st_ino)
+            self.lock_id = self._folder_id
         else:
-            self.lock_id = _identity(os.stat(self.lock))
+            self.lock_id = _identity(f"{stem}.lock")
             if not wait_for(partial(_try_lock, self._file), LOCK_WAIT_S):
                 self.close()
                 raise base.Locked(f"another process is already backing up {folder} to {address.name}")
         self.report = backup_reports.read(self._report_path)
         self.remove_requests(self.requests())  # those of a killed command, or of the original of this folder
+
+    def has_written(self, point: Point) -> bool:
+        """Return whether this very folder wrote a point, rather than its original or a copy of it."""
+        return is_same_lock(point.lock_id, self.lock_id) or point.lock_id == self._folder_id
 
     def requests(self) -> list[str]:
         return [kind for kind in (SEND, TAKE_OVER) if os.path.exists(self._stem + kind)]

@@ -6,7 +6,6 @@ space here.
 
 from __future__ import annotations
 
-import math
 import os
 import threading
 import time
@@ -24,19 +23,10 @@ from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.lsm.file import HEADER_BYTES, PIECE, Layer
 from kvql_server.tools.continuous_backup import diverged_timelines, heartbeat, log_ends, marker_files
 from kvql_server.tools.continuous_backup.admission import admit
-from kvql_server.tools.continuous_backup.errors import TAKE_OVER, Away, Broken, NoPlace, Refused
+from kvql_server.tools.continuous_backup.errors import Away, Broken, NoPlace, Refused
 from kvql_server.tools.continuous_backup.log_ends import LogEnd
 from kvql_server.tools.continuous_backup.marker_files import Marks
-from kvql_server.tools.continuous_backup.points import (
-    Contents,
-    Piece,
-    Point,
-    Points,
-    Replaced,
-    Whole,
-    encode_listing,
-    point_name,
-)
+from kvql_server.tools.continuous_backup.points import Contents, Piece, Point, Points, Whole, encode_listing, point_name
 from kvql_server.tools.continuous_backup.retention import KEEP_S
 from kvql_server.tools.store_copy.destinations import NoBackup, damaged_file
 from kvql_server.tools.store_copy.live_source import LostHistory, Source, open_all, read_history
@@ -79,16 +69,11 @@ class Sender:
         """Whether to take the backup over from a related store."""
         self.follows = False
         self.points = points
-        """The line to which it writes."""
-        self.replaced: Replaced | None = None
-        """The entry of this store in the main line, while it writes a side line."""
         self.is_outdated = False
         """Whether the next attempt must find out again what the backup has."""
         self._reader = reader
         self._folder = folder
         self._store = store
-        self._main = points
-        self._main_last: Point | None = None
         self._own = own
         self._keep_s = keep_s
         self._origin = marker_files.restored(folder, store)
@@ -102,8 +87,6 @@ class Sender:
         self._has_written = False
         self._has_failed = False
         self._failing_since = 0
-        self._outage_s = -math.inf
-        self._silence: heartbeat.Silence | None = None
         self._publishing = threading.Lock()
         """Keeps ``show_life`` from taking a new point of this sender for that of another one."""
         self._unnamed: dict[str, int] = {}
@@ -124,8 +107,7 @@ class Sender:
     @property
     def _lasting_keep_s(self) -> float:
         """The period for later writers. It is never 0, which an operator passes to erase purged values once."""
-        last = self._last or self._main_last
-        return self._keep_s or (KEEP_S if last is None else last.keep_s)
+        return self._keep_s or (KEEP_S if self._last is None else self._last.keep_s)
 
     def send(self) -> bool:
         """Bring the backup up to date. Return whether this took a new point."""
@@ -134,10 +116,8 @@ class Sender:
             self._next = 0
         try:
             is_new = self._attempts()
-        except Exception as e:
+        except Exception:
             self._failing_since = self._failing_since or time.time_ns() // 1000
-            if isinstance(e, Away):
-                self._outage_s = time.monotonic()
             raise
         self._failing_since = 0
         self.forces = False
@@ -158,7 +138,7 @@ class Sender:
         raise Away(f"cannot read the latest restore point at {self.points.url} because it keeps changing")
 
     def show_life(self) -> None:
-        """Write a sign of life, unless another store has taken the line."""
+        """Write a sign of life, unless another store has taken over the backup."""
         with self._publishing:
             number = self._next
             if not (number and self._is_admitted):
@@ -166,22 +146,14 @@ class Sender:
             far = self.points.far
             # The next point is normally missing, and proving that would add a listing to every heartbeat.
             is_overtaken = far.is_visible(point_name(number)) or (number > 1 and not far.exists(point_name(number - 1)))
-        if is_overtaken or self._is_closed():
+        if is_overtaken:
             self.is_outdated = True
         else:
             self._write_sign()
 
-    def _is_closed(self) -> bool:
-        if self.replaced is None or self._main_last is None:
-            return False
-        self._main_last = self._last_readable(self._main, _numbers(self._main, self._main_last.number))
-        return diverged_timelines.open_for(self._main_last, self._store) is None
-
     def _write_sign(self) -> None:
         now = time.time_ns() // 1000
-        heartbeat.write(
-            self.points, heartbeat.Sign(self._store, self._own.lock_id, now, self.follows, self._failing_since)
-        )
+        heartbeat.write(self.points, heartbeat.Sign(self._store, self._own.lock_id, now, self._failing_since))
 
     # ── the state of the far end ──────────────────────────────────────────────────────────────────────────────
 
@@ -189,7 +161,9 @@ class Sender:
         """Find out what the backup has, unless this is known."""
         if self._next:
             return
-        numbers, last = self._find_line()
+        self.device = self.points.far.prepare(self.device)
+        numbers = _numbers(self.points, 0 if self._own.report is None else self._own.report.point)
+        last = self._last_readable(numbers)
         if self._has_written and last is not None and last.run != self._run and last.number >= self._last_number:
             self._own.change_identity()
             raise Refused(f"another process has written to {self.points.url}, but a backup can only have one writer")
@@ -205,7 +179,6 @@ class Sender:
                 pieces += newest.pieces
         self._last = last
         self._is_admitted = False
-        self._silence = None
         self._ends = {}
         self._pieces = {piece.digest: piece for piece in pieces}
         self._files = {} if newest is None else newest.files
@@ -218,25 +191,8 @@ class Sender:
     def _last_number(self) -> int:
         return 0 if self._last is None else self._last.number
 
-    def _find_line(self) -> tuple[array[int], Point | None]:
-        """Choose the line for this store. Return its newest numbers, and its last readable point."""
-        known = 0 if self._own.report is None else self._own.report.point
-        self.device = self._main.far.prepare(self.device)
-        numbers = _numbers(self._main, known)
-        self._main_last = last = self._last_readable(self._main, numbers)
-        entry = None if self.forces else diverged_timelines.open_for(last, self._store)
-        if entry != self.replaced or self.forces:
-            self.replaced = entry
-            self.newest = None
-            self.points = self._main if entry is None else self._main.side_line(entry)
-            self._has_written = False
-        if entry is not None:
-            self.points.far.prepare(self.device)
-            numbers = _numbers(self.points, known)
-            last = self._last_readable(self.points, numbers)
-        return numbers, last
-
-    def _last_readable(self, points: Points, numbers: array[int]) -> Point | None:
+    def _last_readable(self, numbers: array[int]) -> Point | None:
+        points = self.points
         for number in reversed(numbers):
             with suppress(Broken):
                 return points.point(number)
@@ -278,7 +234,7 @@ class Sender:
             ends = self._find_ends(source)
             until = time.time_ns() // 1000
             revision = max([source.manifest.revision, *(end.revision for end in ends)])
-            self._admit(max([revision, *(max(end.closed, end.reserved) for end in ends)]))
+            self._admit(_reach(source, ends))
             found = self._send_files(source)
         files = {name: self._files[name] for name in sorted(found.files)}
         is_new = not self._is_newest(found, files)
@@ -307,28 +263,31 @@ class Sender:
             offset += piece.size
         return tuple(same)
 
+    def check_admission(self) -> None:
+        """Raise ``Refused`` if this store may not write to the backup. Nothing is sent."""
+        self.connect()
+        with closing(open_all(self._reader, self._folder, set(self._files))) as source:
+            self._check_reach(_reach(source, self._find_ends(source)))
+
+    def _check_reach(self, reach: int) -> None:
+        last = self._last
+        if last is not None and last.run != self._run:
+            admit(self.points.url, last, self._own, self._store, reach, self._origin, forces=self.forces)
+
     def _admit(self, reach: int) -> None:
         if self._is_admitted:
             return
-        last = self._last
-        if self.replaced is not None and reach < self.replaced.revision:
-            raise Refused(
-                f"the backup at {self._main.url} (revision {self.replaced.revision}) is newer than this store; "
-                f"{TAKE_OVER}"
-            )
-        if last is not None and last.run != self._run:
-            admit(self.points.url, last, self._own, self._store, reach, self._origin, forces=self.forces)
-            if not self.forces and (last.store, last.lock_id) != (self._store, self._own.lock_id):
-                self._silence = self._silence or heartbeat.Silence(self.points, last, self._store, self._own.lock_id)
-                self._silence.check(self._outage_s)
+        self._check_reach(reach)
         self._is_admitted = True
-        if last is not None or self.replaced is not None or self.follows:
+        if self._last is not None or self.follows:
             with suppress(Away):  # on a full far end, retention must still get its chance
                 self._write_sign()
 
     def _is_newest(self, found: Manifest, files: Contents) -> bool:
         newest = self.newest
         if newest is None or newest.point.keep_s != self._lasting_keep_s:
+            return False
+        if newest.point.lock_id != self._own.lock_id:  # even an unchanged copy must record that it has taken over
             return False
         if self.forces and any(not one.closed_at for one in newest.point.replaced):
             return False
@@ -449,10 +408,9 @@ class Sender:
             first, previous_until = last.first, self.current_at
         else:
             first, previous_until = self._next, look.began if origin is None or self.forces else origin.time
-        related = last or self._main_last
         return Point(
             number=self._next,
-            backup=os.urandom(8).hex() if related is None else related.backup,
+            backup=os.urandom(8).hex() if last is None else last.backup,
             store=self._store,
             revision=look.revision,
             time=look.began,
@@ -467,8 +425,13 @@ class Sender:
             lacks=tuple(filter(None, self._left_out.values())),
             listing=listing,
             appended=appended,
-            replaced=diverged_timelines.replaced_after(last, self._store, look.began, forces=self.forces),
+            replaced=diverged_timelines.replaced_after(last, look.began, forces=self.forces),
         )
+
+
+def _reach(source: Source, ends: list[LogEnd]) -> int:
+    """Return the highest revision that the store has used or reserved."""
+    return max([source.manifest.revision, *(max(end.revision, end.closed, end.reserved) for end in ends)])
 
 
 def _numbers(points: Points, known: int) -> array[int]:

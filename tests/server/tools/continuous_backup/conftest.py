@@ -1,5 +1,5 @@
 import pytest
-from kvql_server.tools.continuous_backup import far_end, heartbeat, marker_files
+from kvql_server.tools.continuous_backup import far_end, marker_files
 
 from tests.server.tools.continuous_backup.rig import Backup, filled
 
@@ -9,7 +9,6 @@ def _impatient(monkeypatch):
     monkeypatch.setattr(far_end, "PAUSES_S", (0, 0))
     monkeypatch.setattr(marker_files, "LOCK_WAIT_S", 0)
     monkeypatch.setattr(far_end, "PATIENT_PAUSE_S", 0)
-    monkeypatch.setattr(heartbeat, "SILENCE_S", 0)
 
 
 @pytest.fixture

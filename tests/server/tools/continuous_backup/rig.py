@@ -133,7 +133,6 @@ def _run_with_faults(seed, failing, killing):
     points.objects_at = hooked
     far_end.PAUSES_S = (0.001,) * 2
     far_end.PATIENT_PAUSE_S = 0.001
-    heartbeat.SILENCE_S = 0.1
     heartbeat.EVERY_S = 0.5
     following.EVERY_S = 0.02
     for name in ("rename", "link", "fsync", "unlink"):

@@ -188,13 +188,15 @@ def test_a_new_store_does_not_replace_the_backup_of_a_lost_one(backup, tmp_path)
     filled(tmp_path / "lost").close()
     backup.send(tmp_path / "lost")
     before = backup.objects()
-    server = Server(tmp_path, arguments=("--backup-to", backup.url)).start()
-    try:
-        wait_until(lambda: "contains the backup of another store" in server.logs[0].read_text())
-        with server.connect() as con:
-            assert figures(con)["backup_failed"] == 1
-    finally:
-        server.stop()
+    server = Server(tmp_path, arguments=("--backup-to", backup.url))
+    with pytest.raises(AssertionError, match="contains the backup of another store"):
+        server.start()
+    assert server.stop() == 2 and os.listdir(server.data) == ["users.json"]
+    shutil.rmtree(server.data)
+    backup.restore(server.data)
+    with pytest.raises(AssertionError, match="--take-over"):
+        server.start()
+    assert server.stop() == 2
     assert backup.objects() == before
 
 

@@ -1,4 +1,4 @@
-"""A restored store does not take the backup from a live one, and a store that returns loses nothing."""
+"""Only ``--take-over`` lets a restored or copied store write to the backup of its original."""
 
 import os
 import shutil
@@ -9,10 +9,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
-from kvql_server.tools.continuous_backup import following, heartbeat, marker_files
-from kvql_server.tools.continuous_backup.errors import Away, Refused, Waiting
+from kvql_server.tools.continuous_backup import diverged_timelines, following, heartbeat, marker_files
+from kvql_server.tools.continuous_backup.points import Replaced
 
-from tests.server.tools.continuous_backup.rig import connect, rows, run, succeeds
+from tests.server.tools.continuous_backup.rig import Backup, connect, rows, run, succeeds
 from tests.servers import wait_until
 
 pytestmark = pytest.mark.long
@@ -22,7 +22,6 @@ HOUR_S = 3600
 @pytest.fixture(autouse=True)
 def _on_two_machines(_impatient, monkeypatch):
     monkeypatch.setattr(marker_files, "is_held", lambda path, identity: False)
-    monkeypatch.setattr(heartbeat, "SILENCE_S", HOUR_S)
     monkeypatch.setattr(heartbeat, "EVERY_S", 0.05)
     monkeypatch.setattr(following, "EVERY_S", 0.02)
     monkeypatch.setattr(signal, "signal", lambda number, handler: None)
@@ -66,93 +65,80 @@ def followed(backup, folder, interval_s=None):
         outcome.result()
 
 
-def test_an_idle_writer_keeps_its_backup(second, data, backup, tmp_path):
+def test_a_silent_store_keeps_its_backup(second, data, backup, tmp_path):
     age(backup)
-    with followed(backup, data) as sender:
-        wait_until(lambda: sender.current_at)
-        for folder in (second, shutil.copytree(data, tmp_path / "copied")):
-            done = run("backup", folder, backup.url)
-            assert done.exit_code == 1 and "is still being backed up" in done.output, done.output
-        cut(data, 150)
+    copied = shutil.copytree(data, tmp_path / "copied")
+    cut(copied, 20)
+    for folder in (second, copied):
+        for flags in ([], ["--follow"]):
+            done = run("backup", folder, backup.url, *flags)
+            assert done.exit_code == 1 and "belongs to another" in done.output, done.output
+        assert "--take-over" in following.refusal(str(folder), backup.options)
+    assert following.refusal(str(data), backup.options) == ""
+    assert restored_count(backup) == 200
+    cut(data, 150)
+    backup.send(data)
     assert restored_count(backup) == 150
 
 
-def test_a_single_backup_waits_for_the_rest_of_the_silence(second, backup, monkeypatch):
-    with backup.writer(second) as writer:
-        with pytest.raises(Waiting):
-            writer.send()
-        assert restored_count(backup) == 200
-        writer.once(lambda sentence: monkeypatch.setattr(heartbeat, "SILENCE_S", 0.1))
-    assert restored_count(backup) == 10
+def test_an_unchanged_copy_takes_over_for_good(con, data, backup, tmp_path):
+    con.close()
+    backup.send(data)
+    copied = shutil.copytree(data, tmp_path / "copied")
+    succeeds("backup", copied, backup.url, "--take-over")
+    succeeds("backup", copied, backup.url)
+    assert run("backup", data, backup.url).exit_code == 1
 
 
-def test_silence_during_an_outage_does_not_count(second, backup):
-    def away(name, arguments, call):
-        raise Away("for both stores")
-
-    age(backup)
-    working = backup.far.around
-    with backup.writer(second) as writer:
-        for backup.far.around, error in ((away, Away), (working, Waiting)):
-            with pytest.raises(error):
-                writer.send()
+def test_an_unreachable_or_empty_destination_is_no_refusal(con, data, backup, tmp_path):
+    (tmp_path / "file").touch()
+    for destination in (backup, Backup(tmp_path / "file" / "far")):
+        for folder in (data, tmp_path / "new"):
+            assert following.refusal(str(folder), destination.options) == ""
 
 
-@pytest.mark.parametrize("first_wins", [True, False])
-def test_a_store_that_returns_has_a_line_of_its_own(second, data, backup, tmp_path, first_wins):
-    with backup.writer(data) as writer:
-        shared = writer.send()
-        age(backup)
-        taken = backup.send(second)
-        succeeds("verify", backup.url)
-        writer.sender.show_life()
+def test_the_side_line_of_an_earlier_release_can_be_restored(second, data, backup, tmp_path, monkeypatch):
+    shared = backup.send(data)
+    entry = Replaced(shared.store, shared.number, shared.revision, shared.until)
+    with monkeypatch.context() as patch:
+        patch.setattr(diverged_timelines, "replaced_after", lambda last, now, forces: (entry,))
+        succeeds("backup", second, backup.url, "--take-over")
+    taken = backup.send(second)
+    cut(data, 150)
+    with following.writer(str(data), backup.options, backup.points.side_line(entry)) as writer:
         writer.send()
     for command in (("verify", backup.url), ("restore", backup.url, tmp_path / "none")):
         done = run(*command)
         assert done.exit_code == 1 and f"--store {shared.store}" in done.output and taken.store in done.output
-    cut(data, 150)
-    cut(second, 5)
-    assert "now contains both" in succeeds("backup", data, backup.url)
-    backup.send(second)
-    moment = time.time_ns() // 1000
-    succeeds("restore", backup.url, tmp_path / "chosen", "--store", shared.store)
-    assert len(rows(tmp_path / "chosen")) == 150
+    assert restored_count(backup, store=shared.store) == 150
     assert restored_count(backup, store=shared.store, revision=shared.revision) == 200
-    assert restored_count(backup, store=taken.store) == 5
+    assert restored_count(backup, store=taken.store) == 10
     assert "has no restore point for store" in run("verify", backup.url, "--store", "other").output
 
-    winner, loser = (data, second) if first_wins else (second, data)
-    with backup.writer(loser) as writer:
-        lost = writer.send()
-        succeeds("backup", winner, backup.url, "--take-over")
-        writer.sender.show_life()
-        with pytest.raises(Refused):
-            writer.send()
-    assert run("backup", loser, backup.url).exit_code == 1
-    assert restored_count(backup) == restored_count(backup, time=moment) == len(rows(winner))
-    assert restored_count(backup, store=lost.store) == len(rows(loser))
-    assert list(backup.folder.glob("line-*/*/*"))
-    succeeds("backup", winner, backup.url, "--keep", "0s")
-    assert not list(backup.folder.glob("line-*/*/*")) and restored_count(backup) == len(rows(winner))
+    succeeds("backup", second, backup.url, "--take-over")
+    assert run("backup", data, backup.url).exit_code == 1
+    assert restored_count(backup) == 10
+    assert restored_count(backup, store=shared.store) == 150
+    succeeds("backup", second, backup.url, "--keep", "0s")
+    assert not list(backup.folder.glob("line-*/*/*")) and restored_count(backup) == 10
 
 
-def test_a_store_that_takes_its_backup_back_has_its_own_past(second, data, backup):
+def test_a_store_can_take_its_backup_back(second, data, backup):
     before = time.time_ns() // 1000
-    age(backup)
+    succeeds("backup", second, backup.url, "--take-over")
     taken = backup.send(second)
-    cut(data, 150)
-    moment = time.time_ns() // 1000
     cut(data, 100)
+    assert run("backup", data, backup.url).exit_code == 1
     succeeds("backup", data, backup.url, "--take-over")
-    for store in (None, backup.send(data).store):
-        assert restored_count(backup, store=store, time=moment) == 150
+    assert restored_count(backup) == 100
     assert restored_count(backup, time=before) == 200
-    assert restored_count(backup, store=taken.store, time=moment) == 10
+    assert restored_count(backup, store=taken.store) == 10
 
 
-def test_a_follower_takes_over_and_erases_without_a_stop(second, data, backup):
-    with followed(backup, second, HOUR_S):
-        wait_until(lambda: "waiting until the previous backup process" in run("status", second).output)
+def test_a_follower_takes_requests_without_a_stop(second, data, backup):
+    succeeds("backup", second, backup.url, "--take-over")
+    with followed(backup, second, HOUR_S) as sender:
+        wait_until(lambda: sender.current_at)
         assert "sent by the running backup" in succeeds("backup", second, backup.url, "--take-over")
         assert run("backup", data, backup.url).exit_code == 1
         cut(second, 5)

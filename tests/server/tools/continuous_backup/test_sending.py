@@ -8,7 +8,7 @@ import zlib
 import pytest
 from kvql_server.engines import base
 from kvql_server.system import backup_reports
-from kvql_server.tools.continuous_backup import sending, storage_interface
+from kvql_server.tools.continuous_backup import marker_files, sending, storage_interface
 from kvql_server.tools.continuous_backup.errors import Away, Broken, Refused
 from kvql_server.tools.store_copy.destinations import NoBackup
 
@@ -283,13 +283,22 @@ def test_a_snapshot_of_the_disk_stays_refused_when_it_is_ahead(con, data, backup
     assert backup.send(data).number == newest.number + 1
 
 
-def test_a_moved_store_goes_on(con, data, backup, tmp_path):
+def test_a_renamed_folder_with_new_permissions_goes_on(con, data, backup, tmp_path):
     backup.send(data)
     con.close()
-    shutil.copytree(data, tmp_path / "moved")
-    with connect(tmp_path / "moved") as moved:
-        moved.execute("DELETE FROM t WHERE id = 1")
-    assert backup.send(tmp_path / "moved").number == 2
+    moved = data.rename(tmp_path / "moved")
+    for path in moved.iterdir():
+        path.chmod(0o660)  # as Kubernetes does for a new container
+    with connect(moved) as later:
+        later.execute("DELETE FROM t WHERE id = 1")
+    assert backup.send(moved).number == 2
+
+
+def test_the_lock_of_an_earlier_release_is_recognised(con, data, backup):
+    point = backup.send(data)
+    status = os.stat(point.lock)
+    assert marker_files.is_same_lock(point.lock_id, f"{status.st_ino}-{status.st_ctime_ns}")
+    assert not marker_files.is_same_lock(point.lock_id, f"{status.st_ino}-{status.st_ctime_ns + 1}")
 
 
 def test_a_restored_store_goes_on_without_harm_to_the_points(con, data, backup, tmp_path):
@@ -301,6 +310,7 @@ def test_a_restored_store_goes_on_without_harm_to_the_points(con, data, backup, 
     backup.restore(tmp_path / "second", base_revision + 1)
     with connect(tmp_path / "second") as second, backup.writer(tmp_path / "second") as writer:
         second.execute("DELETE FROM t WHERE id > 100")
+        writer.sender.forces = True
         writer.once()
         assert writer.sender.sent_bytes < sum(map(len, before.values())) / 5
     assert all(path.read_bytes() == content for path, content in before.items())
@@ -314,4 +324,4 @@ def test_a_restored_store_goes_on_without_harm_to_the_points(con, data, backup, 
     for n, (moment, count) in enumerate(moments.items()):
         backup.restore(tmp_path / f"back{n}", *moment)
         assert len(rows(tmp_path / f"back{n}")) == count, moment
-    backup.send(tmp_path / "back1")
+    assert run("backup", tmp_path / "back1", backup.url, "--take-over").exit_code == 0
