@@ -92,6 +92,9 @@ class Server:
         self.logs.append(log)
         # hash tables are the default engine
         engine = () if self.engine == "hashtable" else ("--engine", f"{self.engine}:")
+        # some tests delete the store between two starts
+        is_restart = len(self.logs) > 1 and self.programs == BIN
+        create = ("--create",) if is_restart and not (self.data / "MANIFEST").exists() else ()
         address = f"localhost:{self.port if self.keeps_port else 0}"
         popen = subprocess.Popen if self.prefix else preloaded.popen
         with log.open("wb") as err:
@@ -106,6 +109,7 @@ class Server:
                     address,
                     "--print-port",
                     *engine,
+                    *create,
                     *self.arguments,
                 ],
                 cwd=self.folder,

@@ -70,7 +70,7 @@ def start(folder: Path) -> None:
     for number, port in enumerate(servers, 1):
         command = [
             str(_BIN / "kvql-server"), "start", "--data", str(folder), "--certs", str(folder / "certs"),
-            "--listen", f"localhost:{port}", "--engine", store,
+            "--listen", f"localhost:{port}", "--engine", store, "--create",
         ]  # fmt: skip
         log = processes.run(folder, f"server-{number}", command)
         word = "to connect" if number == 1 else "standing by"

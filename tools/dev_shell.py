@@ -90,6 +90,7 @@ def _attempt(data: Path, certs: Path, wanted: int, postgres: int) -> Iterator[st
     command = [
         str(_BIN / "kvql-server"),
         "start",
+        "--create",
         "--data",
         str(data),
         "--certs",

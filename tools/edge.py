@@ -86,7 +86,7 @@ def _start_server(folder: Path, port: int) -> None:
     """Start the server, and create the public namespace prices and the user edge."""
     command = [
         str(_BIN / "kvql-server"), "start", "--data", str(folder / "store"), "--certs", str(folder / "certs"),
-        "--listen", f"localhost:{port}",
+        "--listen", f"localhost:{port}", "--create",
     ]  # fmt: skip
     log = processes.run(folder, "server", command)
     processes.wait(lambda: "connect" in log.read_text(), "the server does not answer")

@@ -87,15 +87,16 @@ def meanings() -> dict[str, str]:
 
 def page() -> str:
     """Return the text of the page. Exit if a setting has no docstring."""
-    options = {parameter.name: f"`{parameter.opts[0]}`" for parameter in start.params}
+    options = {one.name: ", ".join(f"`{flag}`" for flag in (one.opts[0], *one.secondary_opts)) for one in start.params}
     texts = meanings()
     rows = []
     for field in msgspec.structs.fields(Settings):
         if field.name not in texts:
             raise SystemExit(f"the setting {field.name} needs a docstring, for docs/reference/settings.md")
         default = f"{field.default:_}" if type(field.default) is int else json.dumps(field.default)
+        shown = "" if field.default is None else f"`{default}`"
         reloads = "yes" if field.name in RELOADED else ""
-        cells = f"`{field.name}`", options.get(field.name, ""), f"`{default}`", reloads, texts[field.name]
+        cells = f"`{field.name}`", options.get(field.name, ""), shown, reloads, texts[field.name]
         rows.append(f"| {' | '.join(cells)} |\n")
     return HEAD + "".join(rows)
 

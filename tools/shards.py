@@ -172,7 +172,7 @@ def start(folder: Path) -> None:
     redis_ports = ports[2:]
     for number, place in enumerate(places, 1):
         options = ["--data", str(folder), "--certs", str(folder / "certs"), "--listen", place, "--engine", store]
-        options += ["--redis", f"localhost:{redis_ports[number - 1]}"]
+        options += ["--create", "--redis", f"localhost:{redis_ports[number - 1]}"]
         log = processes.run(folder, f"server-{number}", [str(_BIN / "kvql-server"), "start", *options])
         processes.wait(lambda log=log: "to connect" in log.read_text(), f"server {number} does not answer")  # type: ignore[misc]  # mypy cannot infer lambdas with defaults
     # MongoDB splits a collection only when it has hundreds of megabytes

@@ -53,7 +53,10 @@ def main(context: click.Context) -> None:
 @main.command()
 @click.option("--data", help="Folder that holds the store and users.json (default: ./data).")
 @click.option(
-    "--no-create", "create_store", flag_value=False, default=None, help="Exit if the store doesn't exist yet."
+    "--create/--no-create",
+    "create_store",
+    default=None,
+    help="Whether to create a missing store (default: only if this server has never had one there).",
 )
 @click.option("--certs", help="Folder that holds server.pem and server.key (default: ./certs).")
 @click.option(
@@ -209,10 +212,7 @@ def make_certs(hosts: tuple[str, ...], out: str, renew: bool, authority: str | N
             click.echo(f"{folder / certs.KEY} was missing, so a new key was created")
             _print_renewal(folder, renewal, None)
             return
-        are_first = certs.are_missing(folder)
         made = certs.make(folder, hosts or ("localhost",), force=force)
-        if made and are_first:
-            (folder / certs.UNUSED).touch()
         if has_lost_key:
             message = f"the CA was replaced, because {certs.CA_KEY} and {certs.KEY} were both missing"
             click.echo(f"WARNING: {message}; give the new {certs.CA} to all clients", err=True)

@@ -34,7 +34,7 @@ from kvql_server.frontends.grpc.peers import Peers
 from kvql_server.frontends.grpc.server import Health, Server, grpc_server, set_health, set_store_health
 from kvql_server.frontends.grpc.urls import advertised_url, announce, local_url
 from kvql_server.request.idempotency import count_stored
-from kvql_server.serving import damage, http_port
+from kvql_server.serving import damage, http_port, known_stores
 from kvql_server.serving.backup_process import BackupProcess
 from kvql_server.serving.first_users import is_public, make_users, read_users
 from kvql_server.serving.ports import Ports
@@ -139,6 +139,7 @@ async def _open_or_forward(settings: Settings, clock: SystemClock, ports: Ports)
                 bound = listening.bind(server, listening.credentials(settings, port, certificates), host, port)
                 ports.port = port if port < 0 else bound
                 await server.start()
+                known_stores.remember(settings)
                 ports.forward_others(forwarder, settings)
                 ports.open_http(settings)
                 url = advertised_url(settings, host, ports.port)
@@ -182,6 +183,7 @@ async def _serve_engine(
     with startup_step("setting up users and certificates"):
         await make_users(engine, settings, port, is_new_store=is_new_store)
         certificates = ports.load_certificates(settings)
+    known_stores.remember(settings)
     tokens = Tokens(
         engine,
         executor.catalog,
@@ -189,6 +191,7 @@ async def _serve_engine(
         settings.refresh_lifetime_s,
         clock,
         settings.message_bytes_max,
+        settings.data if settings.engine == "hashtable" else "",
     )
     with startup_step("loading the signing keys"):
         await engine.synced(await tokens.load())

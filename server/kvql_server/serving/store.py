@@ -12,8 +12,9 @@ from typing import Any, Final
 from kvql_server.catalog.records import Catalog
 from kvql_server.engines import base, opening
 from kvql_server.engines.opening import LockedEngine
+from kvql_server.serving import known_stores
 from kvql_server.sql.history import retention
-from kvql_server.system import certs, exits, private_file
+from kvql_server.system import exits, private_file
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.exits import StartError
 from kvql_server.system.settings import Settings
@@ -94,23 +95,27 @@ def _before_creation(settings: Settings, is_server: bool) -> None:
         place = "etcd"
     elif settings.in_mongodb:
         place = "MongoDB"
-    if not settings.create_store:
+    if settings.create_store is False and not is_server:
+        raise StartError(
+            f"there is no store in {place}; check --data or --engine, mount the disk or restore a backup", exits.FOLDER
+        )
+    if settings.create_store is False:
         raise StartError(
             f"there is no store in {place}, and --no-create (create_store = false) prevents creating one; "
             "check the location, mount the disk or restore a backup, or remove the option if this is the first start",
             exits.FOLDER,
         )
+    if not settings.create_store and known_stores.has_existed(settings):
+        raise StartError(
+            f"there is no store in {place}, although a server has had one there; "
+            "mount the disk or restore a backup, or pass --create to start again with an empty store",
+            exits.FOLDER,
+        )
     if not is_server:
         # A command has no log, so Python prints this on stderr.
         _LOG.warning("creating a new store in %s; to use an existing one, pass --data or --engine", place)
-    elif certs.are_missing(Path(settings.certs)) or certs.are_unused(Path(settings.certs)):
-        _LOG.info("creating a new store in %s", place)
     else:
-        _LOG.warning(
-            "creating a new, empty store in %s, although certificates already exist; if you expected an existing "
-            "store, stop the server and check its location (use --no-create to prevent this)",
-            place,
-        )
+        _LOG.info("creating a new store in %s", place)
 
 
 def _open_folder(settings: Settings, clock: SystemClock, options: dict[str, Any]) -> LockedEngine:

@@ -31,8 +31,6 @@ from kvql_server.system import private_file
 DAYS: Final = 365
 AUTHORITY_DAYS: Final = 10 * 365
 CA, CA_KEY, CERTIFICATE, KEY = "ca.pem", "ca.key", "server.pem", "server.key"
-UNUSED: Final = ".unused"
-"""An empty file that marks certificates which were made before the first start of a server."""
 _INCOMPLETE: Final = ".incomplete"
 """An empty file that exists while ``make`` is writing. It distinguishes an interrupted run from a lost private key."""
 _AUTHORITY: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "KVQL server authority")])
@@ -63,16 +61,8 @@ def are_missing(folder: Path) -> bool:
     return not (folder / KEY).exists()
 
 
-def are_unused(folder: Path) -> bool:
-    """Return whether it is certain that no server has started with these certificates yet."""
-    # in a read-only folder, a server can't have removed the mark
-    return (folder / UNUSED).exists() and os.access(folder, os.W_OK)
-
-
 def mark_as_used(folder: Path) -> None:
-    """Record that a server has started, so that a missing store is suspicious from now on."""
-    with suppress(OSError):
-        (folder / UNUSED).unlink()
+    """Record that a server has started with these certificates, which proves that they are complete."""
     with suppress(OSError):
         (folder / _INCOMPLETE).unlink()
 

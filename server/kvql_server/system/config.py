@@ -154,7 +154,7 @@ def _parse(name: str, kind: Any, text: str, where: str) -> Any:
     if _is_size(name):
         return _parse_size(name, text, where)
     try:
-        if kind == "bool":
+        if kind.startswith("bool"):
             return {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}[text.lower()]
         return {"int": int, "float": float}.get(kind, str)(text)
     except (KeyError, ValueError):
@@ -164,6 +164,7 @@ def _parse(name: str, kind: Any, text: str, where: str) -> Any:
 def _checked(name: str, kind: Any, value: Any) -> Any:
     if name == "engine" and isinstance(value, str):
         value = value.rstrip(":")  # accept ``memory:`` as another way to write ``memory``
+    kind = kind.removesuffix(" | None")
     if kind.startswith("Literal"):
         kind = "str"  # read the value as text here; whether the setting allows it is checked below
     if kind == "float" and type(value) is int:

@@ -25,9 +25,9 @@ class Settings(Struct, frozen=True):
 
     data: str = "data"
     """The folder that contains the store and ``users.json``."""
-    create_store: bool = True
-    """Whether the server creates a store if none exists. Turn this off after the first start, so that the server exits
-    if its disk isn't mounted, instead of starting with an empty store."""
+    create_store: bool | None = None
+    """Whether the server creates a store if none exists. By default, it does so unless the ``certs`` folder has a
+    record of an earlier store at the same location, whose disk may not be mounted."""
     certs: str = "certs"
     """The folder that contains the server's certificate and private key (``server.pem`` and ``server.key``)."""
     listen: str = "127.0.0.1:7443"

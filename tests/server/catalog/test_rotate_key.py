@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 import subprocess
 import time
 from collections.abc import Iterator
@@ -52,7 +53,7 @@ def forged(backup: Path, user: str) -> str:
     kid, record = asyncio.run(key())
     private = Ed25519PrivateKey.from_private_bytes(tokens.b64decode(record.load()["private"]))
     now = int(time.time())
-    claims = {"sub": user, "iss": "kvql", "aud": "kvql", "iat": now, "exp": now + 600, "jti": "1"}
+    claims = {"sub": user, "iss": "kvql", "aud": record.load()["audience"], "iat": now, "exp": now + 600, "jti": "1"}
     return jwt.encode(claims, private, "EdDSA", headers={"kid": kid})
 
 
@@ -69,6 +70,38 @@ def test_a_token_signed_with_the_key_of_a_backup(stored: Server, tmp_path: Path)
     assert thief.refusal(command("SELECT 1")).sqlstate == "28000"
     admin.close()
     thief.close()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_backup", [True, False])
+def test_tokens_only_work_on_the_store_that_issued_them(tmp_path: Path, is_backup: bool) -> None:
+    original, copy = Server(tmp_path / "original"), Server(tmp_path / "copy")
+    try:
+        first = Wire(original.start())
+        first.close()
+        original.stop()
+        shutil.copytree(original.ca.parent, copy.ca.parent)
+        if is_backup:
+            subprocess.run([str(BIN / "kvql-server"), "backup", str(original.data), str(copy.data)], check=True)
+        else:
+            shutil.copytree(original.data, copy.data)
+        second = Wire(copy.start())
+        second.close()
+        for server, own, foreign in ((original.start(), first, second), (copy, second, first)):
+            wire = Wire(server, log_in=False)
+            wire.tokens = own.tokens
+            assert wire.rows(command("SELECT 1")) == [(1,)]
+            wire.tokens = foreign.tokens
+            assert wire.refusal(command("SELECT 1")).sqlstate == "28000"
+            with pytest.raises(grpc.RpcError):
+                wire.stub.Refresh(pb.RefreshRequest(refresh_token=foreign.tokens.refresh_token))
+            assert wire.stub.Refresh(pb.RefreshRequest(refresh_token=own.tokens.refresh_token)).access_token
+            wire.close()
+        assert len({jwt.get_unverified_header(one.tokens.access_token)["kid"] for one in (first, second)}) == 2
+    finally:
+        for server in (original, copy):
+            if server.process is not None:
+                server.stop()
 
 
 @pytest.mark.long

@@ -70,12 +70,15 @@ def test_a_changed_token_is_refused(wires: dict[str, Wire], name: str) -> None:
         assert refused(lambda m=metadata: CALLS[name](wires["user"].stub, m)).sqlstate == "28000"
 
 
+STORE = "0123456789abcdef"
+
 # ── forgeries, against the class that checks them, because they need its keys ─────────────────────────────────────
 
 
 @pytest.fixture
 def tokens() -> Iterator[Tokens]:
     engine = Oracle()
+    engine.store_id = STORE
     made = Tokens(engine, Catalog(), 900, 3600)
     asyncio.run(made.load())
     yield made
@@ -84,7 +87,7 @@ def tokens() -> Iterator[Tokens]:
 
 def claims(**changed: Any) -> dict[str, Any]:
     now = int(time.time())
-    out = {"sub": "ann", "iss": "kvql", "aud": "kvql", "iat": now, "exp": now + 900, "jti": "1", "family": ""} | changed
+    out = {"sub": "ann", "iss": "kvql", "aud": STORE, "iat": now, "exp": now + 900, "jti": "1", "family": ""} | changed
     return {name: value for name, value in out.items() if value is not None}
 
 
@@ -108,7 +111,7 @@ def test_a_valid_token_is_accepted(tokens: Tokens) -> None:
 @pytest.mark.parametrize(
     "changed",
     [*[{name: None} for name in ("exp", "iat", "sub", "iss", "aud", "jti")], {"iss": "kvq"}, {"iss": "kvql-x"},
-     {"aud": "other"}, {"aud": ["kvql", "other"]}, {"sub": 5}, {"jti": 5}, {"exp": "soon"}, {"exp": [1]},
+     {"aud": "other"}, {"aud": [STORE, "other"]}, {"sub": 5}, {"jti": 5}, {"exp": "soon"}, {"exp": [1]},
      {"exp": int(time.time()) - 60}, {"iat": int(time.time()) + 3600}, {"family": 1}],
 )  # fmt: skip
 def test_wrong_claims(tokens: Tokens, changed: dict[str, Any]) -> None:
@@ -155,7 +158,7 @@ def test_a_verified_token_still_expires() -> None:
     machine = Machine(time.time_ns() // 1000)
     tokens = Tokens(Oracle(), Catalog(), 900, 3600, machine.clock())
     asyncio.run(tokens.load())
-    token = signed(tokens, claims())
+    token = signed(tokens, claims(aud=tokens.audience))
     tokens.verify(token)
     machine.wrong_s = -DAY_S
     machine.wait(800)
@@ -188,7 +191,7 @@ def test_keys_outlive_a_restart() -> None:
     first, second = Tokens(engine, Catalog(), 900, 3600), Tokens(engine, Catalog(), 900, 3600)
     asyncio.run(first.load())
     asyncio.run(second.load())
-    assert second.verify(signed(first, claims())).user == "ann"
+    assert second.verify(signed(first, claims(aud=first.audience))).user == "ann"
     assert isinstance(User("x").perms, tuple)
 
 

@@ -118,7 +118,6 @@ def test_a_lost_key_is_replaced_without_a_new_authority(
     assert "clients can keep their current ca.pem" in result.output
     assert names(tmp_path) == expected
     assert verifies(tmp_path, tmp_path / certs.CA)
-    assert not certs.are_unused(tmp_path)
     certs.load(tmp_path)
 
 

@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from kvql_server.serving import slow_steps
+from kvql_server.serving import known_stores, slow_steps
 from kvql_server.statements.admin.server_settings import _text
 from kvql_server.system import exits
 from kvql_server.system.reloading import Reloader
@@ -132,12 +132,12 @@ def test_sighup_changes_a_running_server(tmp_path, started):
 
 
 @pytest.mark.long
-def test_a_missing_store_is_refused_or_reported(tmp_path, started):
+def test_a_missing_store_is_refused(tmp_path, started):
     refused = run(tmp_path, "start", "--no-create", "--listen", "localhost:0")
     assert (refused.returncode, list(tmp_path.iterdir())) == (exits.FOLDER, [])
     assert "there is no store in" in refused.stderr
     server = started()
-    assert "WARNING kvql.server creating a new, empty store" in server.logs[-1].read_text()
+    assert "INFO kvql.server creating a new store" in server.logs[-1].read_text()
     server.stop()
     assert "creating" not in started("--no-create").logs[-1].read_text()
 
@@ -211,10 +211,22 @@ def test_a_frozen_client_loses_its_locks(started):
 
 
 @pytest.mark.long
-def test_certificates_made_before_the_first_start_cause_no_warning(tmp_path, started):
-    assert run(tmp_path, "certs", "--out", "certs").returncode == 0
+def test_a_lost_store_is_only_replaced_on_request(tmp_path, started):
     server = started()
-    assert "INFO kvql.server creating a new store" in server.logs[-1].read_text()
     server.stop()
     shutil.rmtree(server.data)
-    assert "WARNING kvql.server creating a new, empty store" in started().logs[-1].read_text()
+    for command in (("start", "--listen", "localhost:0"), ("users", "sync"), ("users", "list"), ("keys", "rotate")):
+        refused = run(tmp_path, *command)
+        assert (refused.returncode, server.data.exists()) == (exits.FOLDER, False), command
+        assert "mount the disk" in refused.stderr
+    assert run(tmp_path, "users", "sync", "--data", "elsewhere").returncode == 0
+    assert "creating a new store" in started("--create").logs[-1].read_text()
+
+
+def test_a_cluster_is_recognised_by_any_of_its_hosts(tmp_path):
+    def at(engine):
+        return Settings(certs=str(tmp_path), engine=engine)
+
+    known_stores.remember(at("etcd://a:1,b:2/shop?user=ann"))
+    assert known_stores.has_existed(at("etcd://c:3,b:2/shop/"))
+    assert not any(map(known_stores.has_existed, map(at, ("etcd://a:1/other", "mongodb://a:1/shop", "memory"))))

@@ -29,6 +29,8 @@ _AHEAD: Final = 4 << 20
 """The number of bytes that are read at once, if fewer are needed."""
 _PAGE: Final = 16
 _PAGE_MAX: Final = 4_096
+_PAGE_BYTES: Final = 2 << 20
+"""The part of a file that one request asks for. It is larger than any extent, but arrives in time over a slow link."""
 _FIRST: Final = (1 << 20) + 4096
 """The size that each log file may have. This is what the engine reserves when it creates one."""
 _ENDS_MAX: Final = 64
@@ -297,19 +299,20 @@ class EtcdFile:
 
     def _from(self, offset: int, end: int) -> Iterator[Extent]:
         """Yield the extents with the bytes from ``offset`` up to ``end``."""
-        limit, at = _PAGE, offset
+        at = offset
         while at < end:
-            page = self._files.range(self._key(at + 1), after(self._extents), limit)
-            for kv in page.kvs:
+            # etcd's limit counts keys, so limit the bytes through the keys, which are the offsets
+            found = self._files.range(self._key(at + 1), self._key(at + 1 + _PAGE_BYTES), _PAGE_MAX).kvs
+            if not found and at < (self._size or 0):  # a gap is damage, and must not look like the end of the file
+                found = self._files.range(self._key(at + 1), after(self._extents), 1).kvs
+            if not found:
+                return
+            for kv in found:
                 at = end_of(kv.key)
                 self._files.has_read(self._file, at)
                 yield decode(kv, self._path)
                 if at >= end:
                     return
-            if not page.more:
-                return
-            # small extents need larger pages, or reading a log of many short commits takes long
-            limit = min(max(_PAGE, limit * _AHEAD // (1 + sum(len(kv.value) for kv in page.kvs))), _PAGE_MAX)
 
     # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -49,6 +49,8 @@ async def show(transaction: Transaction, call: Call) -> Result:
 
 def _text(value: object) -> str:
     """Return a value as an environment variable would have it, without the passwords in a URL."""
+    if value is None:
+        return ""
     if isinstance(value, str):
         return _IN_QUERY.sub(r"\1***", _IN_LOGIN.sub(r"\1***", value))
     return str(value).lower().removesuffix(".0")

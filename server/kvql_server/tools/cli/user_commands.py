@@ -67,7 +67,8 @@ def _opened(user: str, login_password_file: str | None, **flags: Any) -> Iterato
     from kvql_server.frontends.grpc import admin_client
     from kvql_server.tools.cli import administration
 
-    settings = load_settings(flags)
+    # only the commands that add users have --create; a new store is of no use to the others
+    settings = load_settings({"create_store": False} | flags)
 
     def login() -> Login:
         certificates = None if settings.plain_text else Path(settings.certs)
@@ -151,6 +152,9 @@ def _password_in(file: str) -> str:
 
 # ── the commands ──────────────────────────────────────────────────────────────────────────────────────────────────
 
+_create = click.option(
+    "--create", "create_store", is_flag=True, default=None, help="Create a new store even if an earlier one is missing."
+)
 _password_file = click.option("--password-file", metavar="FILE", help="Read the new password from a file.")
 
 
@@ -158,6 +162,7 @@ _password_file = click.option("--password-file", metavar="FILE", help="Read the 
 @click.argument("name")
 @click.option("--admin", is_flag=True, help="Make the user an administrator.")
 @_password_file
+@_create
 @_on_store
 def _add(name: str, admin: bool, password_file: str | None, **store: Any) -> None:
     """Create a user."""
@@ -203,6 +208,7 @@ def _list(**store: Any) -> None:
 
 
 @users.command("sync")
+@_create
 @_on_store
 def _sync(**store: Any) -> None:
     """Create users and set permissions from users.json. Existing passwords aren't changed."""

@@ -493,3 +493,26 @@ def test_the_parts_of_a_url() -> None:
     assert (found.members, found.prefix) == (("10.0.0.1:2379", "[::1]:99"), b"a/b/")
     assert (found.user, found.password, found.lease_s, found.tls) == ("ann", "secret", 7, True)
     assert found.name == "etcd://10.0.0.1:2379,[::1]:99/a/b" and "secret" not in repr(found)
+
+
+def test_a_page_is_limited_by_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
+    etcd = FakeEtcd()
+    store = files(etcd)
+    lock = store.lock("store")
+    log = store.create("log-1")
+    parts = [b"small"] * 40 + [random.Random(n).randbytes(900_000) for n in range(8)]
+    for part in parts:
+        log.write_at(part, log.size())
+        log.sync()
+    sizes = []
+    answer = etcd.range
+
+    def measured(request: pb.RangeRequest) -> pb.RangeResponse:
+        response = answer(request)
+        sizes.append(response.ByteSize())
+        return response
+
+    monkeypatch.setattr(etcd, "range", measured)
+    assert store.open("log-1").read_at(log.size(), 0) == b"".join(parts)
+    assert 900_000 < max(sizes) < 3 << 20
+    lock.release()
