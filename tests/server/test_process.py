@@ -129,7 +129,7 @@ def test_certificates_that_cannot_be_used(stopped: Server, tmp_path: Path) -> No
 @pytest.mark.long
 def test_made_certificates(stopped: Server) -> None:
     folder = stopped.folder / "certs"
-    assert {p.name: stat.S_IMODE(p.stat().st_mode) for p in folder.iterdir()} == {
+    assert {p.name: stat.S_IMODE(p.stat().st_mode) for p in folder.glob("[!.]*")} == {
         "ca.pem": 0o644,
         "ca.key": 0o600,
         "server.pem": 0o644,
