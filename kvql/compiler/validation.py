@@ -49,7 +49,7 @@ _KEYWORDS: Final[dict[type, dict[str, Collection[str]]]] = {
     ast.MergeClause: {"action": ("UPDATE", "DELETE", "INSERT", "NOTHING"), "overriding": _OVERRIDING},
     ast.Begin: {"isolation": ("", "serializable", "repeatable read", "read committed", "read uncommitted")},
     ast.RestoreRevision: {"on_conflict": ("NOTHING", "UPDATE", "KEEP LATER", "MERGE")},
-    ast.UseRules: {"name": ("kvql", "kvql_0_10", "postgres", "sqlite")},
+    ast.UseRules: {"name": ("kvql", "kvql_0_10", "postgres", "postgres_0_10", "sqlite")},
     ast.FieldDef: {"identity": ("", "ALWAYS", "BY DEFAULT", "ON NULL")},
     ast.CreateNamespace: {"on_commit": ("", "DROP", "DELETE ROWS")},
     ast.Constraint: {

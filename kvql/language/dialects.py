@@ -234,6 +234,10 @@ class _Frozen(_Documents):
 class _FrozenPostgres(_Postgres):
     __slots__ = ()
 
+    name = stored_name = "postgres_0_10"
+    frozen_rules = True
+    edition = 0
+
     divides_fields_exactly = False
     reads_spelt_values = False
 
@@ -252,7 +256,9 @@ class _Own(Dialect):
 KVQL: Final[Dialect] = _Own()
 FROZEN: Final[Dialect] = _Frozen()
 POSTGRES: Final[Dialect] = _Postgres()
-BY_STORED_NAME: Final = {one.stored_name: one for one in (KVQL, FROZEN, POSTGRES)}
+BY_STORED_NAME: Final = {one.stored_name: one for one in (KVQL, FROZEN, POSTGRES, FROZEN_POSTGRES)}
+PRAGMAS: Final = {one.name: one for one in BY_STORED_NAME.values()} | {"sqlite": FROZEN}
+"""The names in ``PRAGMA rules``. Like the frozen rules, SQLite sorts NULL first and divides integers as integers."""
 
 
 class _Flagged(Protocol):
@@ -270,14 +276,13 @@ def dialect_of(flagged: _Flagged) -> Dialect:
 
 
 def evaluation_dialect(part: _Flagged) -> Dialect:
-    """Return the dialect in which a stored column, index or constraint is computed."""
+    """Return the dialect in which a request, or a stored column, index or constraint, is computed."""
     return FROZEN_POSTGRES if part.postgres and part.frozen_rules else dialect_of(part)
 
 
 def by_pragma(name: str) -> Dialect:
     """Return the dialect in which a script runs after ``PRAGMA rules = name``."""
-    # Like the frozen rules, SQLite sorts NULL first and drops the remainder of any two integers.
-    return {POSTGRES.name: POSTGRES, FROZEN.name: FROZEN, "sqlite": FROZEN}.get(name, KVQL)
+    return PRAGMAS.get(name, KVQL)
 
 
 def set_dialect(request: Any, dialect: Dialect) -> None:

@@ -59,7 +59,7 @@ def pieces(content: str) -> Iterator[Piece]:
             continue
         yield from _between(content, at, start)
         is_plain = item.error is None and type(item.text) is str and script.reading.rules != "sqlite"
-        tokens = words_of(item.text, postgres=script.reading.rules == "postgres") if is_plain else []
+        tokens = words_of(item.text, postgres=script.reading.rules.startswith("postgres")) if is_plain else []
         for kind, first, last in tokens:
             word = item.text[first:last]
             if kind == "comment":

@@ -30,7 +30,7 @@ _LONG: Final = 1 << 16
 """From this number of characters on, a statement is not parsed again before its end has arrived."""
 _HEAD: Final = 200
 
-_OF_DUMPS: Final = ("postgres", "sqlite")
+_OF_DUMPS: Final = ("postgres", "postgres_0_10", "sqlite")
 
 
 class Parsed(NamedTuple):

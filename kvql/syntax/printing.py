@@ -143,7 +143,7 @@ def _script(statements: Iterable[Any]) -> Iterator[str]:
     for statement in statements:
         text = unparse(statement)
         if isinstance(statement, ast.UseRules):
-            pragma = text if validated(statement).name == "postgres" else ""
+            pragma = text if validated(statement).name.startswith("postgres") else ""
         elif pragma and not _reads_back(pragma, text):
             text = _with_case_kept(pragma, validated(statement), text)
         yield text

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from kvql import ast
 from kvql.files.definitions.model import CONSTRAINT, INDEX, SEQUENCE, Commented, Declared, Definition, sequence_in
-from kvql.language.dialects import FROZEN, KVQL
+from kvql.language.dialects import FROZEN, FROZEN_POSTGRES, KVQL, POSTGRES
 from kvql.language.full_names import own_name
 from kvql.language.names import KEY, VALUE, exact
 from kvql.node import changed, replaced
@@ -113,7 +113,7 @@ def _additional(wanted: Definition, found: Definition) -> list[str]:
 
 def _is_alike(one: Declared[N], other: Declared[N], meaning: Callable[[N], object]) -> bool:
     """Return whether two parts have the same translation, or the same original: translations can vary by release."""
-    if {one.dialect, other.dialect} == {KVQL, FROZEN}:
+    if {one.dialect, other.dialect} in ({KVQL, FROZEN}, {POSTGRES, FROZEN_POSTGRES}):
         return False  # a part names today's rules only if the frozen ones would give it another meaning
     pairs = [(one.translation, other.translation)] + [(one.node, other.node)] * (one.dialect is other.dialect)
     return any(meaning(_respelled(left)) == meaning(_respelled(right)) for left, right in pairs)

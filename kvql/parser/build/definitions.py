@@ -487,7 +487,7 @@ def pragma(name: Name, value: Expression, *, span: Span) -> ast.SetConstraints |
     match name.text.lower(), word:
         case "foreign_keys", "on" | "true" | "1" | "off" | "false" | "0":
             return ast.SetConstraints((), word in ("off", "false", "0"), True, span=span)
-        case "rules", "postgres" | "sqlite" | "kvql" | "kvql_0_10":
+        case "rules", "postgres" | "sqlite" | "kvql" | "kvql_0_10" | "postgres_0_10":
             return ast.UseRules(word, span=span)
     hint = "the supported pragmas are foreign_keys = ON | OFF and rules = postgres | sqlite | kvql | kvql_0_10"
     raise _unsupported(f"PRAGMA {name.text} = {word}", span, hint)

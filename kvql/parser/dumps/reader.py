@@ -51,7 +51,8 @@ def _statements(source: Reader, reading: Reading) -> Iterator[Parsed]:
         if reading.copy is not None:
             yield from _copied(source, reading.copy)
             reading.copy = None
-        text, rules = source.text, reading.rules
+        text = source.text
+        rules = "sqlite" if reading.rules == "sqlite" else "postgres"
         start = source.at = _blank(text, source.at).end()
         is_comment = text.startswith("/*", start)
         end = _comment_end(text, start, rules) if is_comment else _end(text, start, rules)

@@ -10,7 +10,6 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from kvql.language.dialects import dialect_of
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Field, View
@@ -55,7 +54,7 @@ def sights(view: View) -> dict[str, Sight]:
 def request_of(view: View) -> pb.Request:
     """Return the query with the present names of its tables. A renamed one has its earlier name as an alias."""
     request = pb.Request.FromString(a2b_base64(view.query))
-    request.frozen_rules = dialect_of(request).has_editions and not view.edition
+    request.frozen_rules = not view.edition
     if not view.names:
         return request
     present = {old: new for old, new in zip(view.names, view.reads, strict=True) if old != new}

@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from kvql import errors
-from kvql.language.dialects import Dialect, dialect_of
+from kvql.language.dialects import Dialect, evaluation_dialect
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Access, Principal
@@ -81,7 +81,7 @@ class Call(Struct, eq=False):
 
     @property
     def dialect(self) -> Dialect:
-        return dialect_of(self.statement)
+        return evaluation_dialect(self.statement)
 
     @property
     def comment(self) -> str:

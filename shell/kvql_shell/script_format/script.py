@@ -79,7 +79,7 @@ def _moved(error: Error, start: int, text: str) -> Error:
 
 def _formatted(parsed: Parsed, rules: str, *, aligns_json: bool) -> str | None:
     """Return a statement in the standard format with its ``;``, or None if it must stay as it is."""
-    postgres = rules == "postgres"
+    postgres = rules.startswith("postgres")
 
     def means_the_same(text: str) -> bool:
         return parse_one(text, parsed.span, postgres=postgres).statement == parsed.statement

@@ -1,5 +1,6 @@
 """Definitions that were stored under the rules of 0.10 keep their meaning, wherever they are copied."""
 
+import sys
 from dataclasses import dataclass
 from decimal import Decimal
 
@@ -8,6 +9,7 @@ from kvql_shell.scripts.row_identifiers import naming_columns
 
 import kvql
 from kvql.files.definitions import comparison, reading
+from tests import preloaded
 
 OLD = """
 PRAGMA rules = kvql_0_10;
@@ -185,3 +187,26 @@ def test_an_old_index_that_compares_a_date_with_a_time_of_day_is_not_used(con):
     con.executescript("""PRAGMA rules = kvql_0_10; CREATE TABLE days (id int PRIMARY KEY, d date, x int);
         CREATE INDEX ON days (x) WHERE d >= '2026-01-01 10:00'; INSERT INTO days VALUES (1, '2026-01-01', 1)""")
     assert con.execute("SELECT id FROM days WHERE x = 1 AND d >= '2026-01-01 10:00'").fetchall() == [(1,)]
+
+
+def test_an_old_view_of_documents_keeps_postgresqls_division(tmp_path):
+    script = """
+        PUT a {"q": 7};
+        PRAGMA rules = postgres_0_10;
+        CREATE VIEW v AS SELECT Q / 2 AS h FROM main;
+        CREATE MATERIALIZED VIEW m AS SELECT q / 2 AS h FROM main;
+        PRAGMA rules = kvql;
+        REFRESH MATERIALIZED VIEW m;
+    """
+    with kvql.connect(tmp_path / "a", autocommit=True) as con:
+        con.executescript(script)
+        printed = definition(con, "VIEW v")
+        con.executescript(f"DROP VIEW v; {printed}")
+    copied = preloaded.run(
+        [sys.executable, "-m", "kvql_shell.main", "copy", str(tmp_path / "a"), str(tmp_path / "b"), "--all"],
+        capture_output=True,
+    )
+    assert (copied.returncode, b"differences" in copied.stdout + copied.stderr) == (0, False)
+    for name in "ab":
+        with kvql.connect(tmp_path / name) as con:
+            assert con.execute("SELECT v.h, m.h FROM v, m").fetchall() == [(3, 3)]

@@ -19,13 +19,13 @@ from msgspec.structs import replace
 
 from kvql import ast
 from kvql.errors import Error
-from kvql.language.dialects import FROZEN, KVQL, POSTGRES, Dialect, dialect_of
+from kvql.language.dialects import FROZEN, FROZEN_POSTGRES, KVQL, POSTGRES, Dialect, dialect_of
 from kvql.language.names import exact
 from kvql.parser import parse
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Constraint, Field, Index, Namespace, Sequence
 from kvql_server.sql.ddl_printing.creation import Creation
-from kvql_server.sql.ddl_printing.editions import needed_dialect
+from kvql_server.sql.ddl_printing.editions import needed_dialect, needed_dialect_of_view
 from kvql_server.sql.ddl_printing.name_qualification import AS_DECLARED
 from kvql_server.sql.ddl_printing.printing import Printer, dialect_of_view
 
@@ -67,8 +67,8 @@ class ExactScript:
                     yield from self._table()
                 case Namespace() if not self._is_portable_view(text):
                     assert self._record.query is not None
-                    dialect = dialect_of_view(self._record.query)
-                    yield dialect, self._in[dialect].creation()
+                    view = self._record.query
+                    yield needed_dialect_of_view(view), self._in[dialect_of_view(view)].creation()
                 case Field() if not self._is_portable_column(subject):
                     yield self._default(subject)
                 case Constraint():
@@ -176,7 +176,7 @@ class ExactScript:
 
     def _is_portable_view(self, translation: str) -> bool:
         assert self._record.query is not None
-        if (dialect := dialect_of_view(self._record.query)).has_editions:
+        if (dialect := needed_dialect_of_view(self._record.query)).has_editions or dialect is FROZEN_POSTGRES:
             return dialect is KVQL
         return not self._has_twins and self._is_portable(self._in[POSTGRES].creation(), translation)
 

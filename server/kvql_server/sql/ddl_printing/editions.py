@@ -6,8 +6,9 @@ Every expression that an earlier release has stored uses the frozen rules. But m
 
 from __future__ import annotations
 
-from kvql.language.dialects import FROZEN, KVQL, Dialect, dialect_of
-from kvql_server.catalog.records import Constraint, Field, Index, Namespace, formula_in
+from kvql.language.dialects import FROZEN, KVQL, Dialect, dialect_of, evaluation_dialect
+from kvql_server.catalog.records import Constraint, Field, Index, Namespace, View, formula_in
+from kvql_server.catalog.view_names import request_of
 from kvql_server.sql.expressions.frozen_meaning import is_neutral
 
 Part = Field | Constraint | Index
@@ -17,6 +18,12 @@ def needed_dialect(part: Part, record: Namespace) -> Dialect:
     """Return the dialect in which a script must declare a part."""
     dialect = dialect_of(part)
     return KVQL if dialect is FROZEN and _has_one_meaning(part, record) else dialect
+
+
+def needed_dialect_of_view(view: View) -> Dialect:
+    """Return the dialect in which a script must declare a view. PostgreSQL's rules have only changed for documents."""
+    request = request_of(view)
+    return dialect_of(request) if all(view.widths) else evaluation_dialect(request)
 
 
 def exported_dialect(part: Part, record: Namespace) -> Dialect:

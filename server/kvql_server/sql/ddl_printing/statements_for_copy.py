@@ -26,7 +26,7 @@ from kvql.values import literal
 from kvql.values.enum_types import EnumType
 from kvql_server.catalog.records import ON_NULL, Constraint, Field, Index, Namespace, Sequence
 from kvql_server.sql.ddl_printing.creation import Creation, option_value, sequence_options
-from kvql_server.sql.ddl_printing.editions import exported_dialect
+from kvql_server.sql.ddl_printing.editions import exported_dialect, needed_dialect_of_view
 from kvql_server.sql.ddl_printing.name_qualification import AS_DECLARED
 from kvql_server.sql.ddl_printing.printing import Printer, dialect_of_view, spelt_type, with_tuning
 
@@ -61,7 +61,8 @@ class Parts:
         """Yield all parts. ``following`` has the next number of each sequence that has left its start."""
         record = self._record
         if record.query is not None:
-            yield self._declared("query", dialect_of_view(record.query), self._view)
+            query = self._declared("query", dialect_of_view(record.query), self._view)
+            yield query._replace(rules=needed_dialect_of_view(record.query).stored_name)
         else:
             storage = f"CREATE {'UNLOGGED ' * record.unlogged}TABLE {self._table}{with_tuning(record.tuning)}"
             yield _plain("table", storage)

@@ -20,7 +20,7 @@ import msgspec
 
 from kvql import __version__
 from kvql.errors import Error
-from kvql.language.dialects import FROZEN, evaluation_dialect
+from kvql.language.dialects import FROZEN, dialect_of, evaluation_dialect
 from kvql.language.names import VALUE, exact, short
 from kvql.values import EPOCH, Json, Type, display, to_interval_micros
 from kvql.values.sql_types import named
@@ -98,7 +98,7 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
     computes = index.condition or formulas or not equal.keys().isdisjoint(index.paths)
     version = f"{VERSION} {RELEASE}" if computes else VERSION
     steps = [] if conversion is None else _steps_for(index, fields, conversion)
-    rules = [] if dialect is FROZEN else [dialect.stored_name]
+    rules = [] if dialect is FROZEN else [dialect_of(index).stored_name]
     rules += ["nulls not distinct"] if index.nulls_equal else []
     rules += ["one spelling"] if spellings else []
     form = _hash(json.dumps([version, index.paths, index.condition, used, *rules, *steps]))

@@ -13,7 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvql import ast
-from kvql.language.dialects import FROZEN, KVQL, Dialect, dialect_of
+from kvql.language.dialects import FROZEN, FROZEN_POSTGRES, KVQL, Dialect, dialect_of
 from kvql.language.generated_names import sequence_name
 from kvql.language.names import RESERVED, VALUE
 from kvql.language.namespace_options import display_option
@@ -77,7 +77,8 @@ async def show_create(transaction: Transaction, call: Call) -> Result:
         if command.with_rules:
             named = [(dialect.name, text) for dialect, text in lines]
             return Result(_PARTS[1:3], named, len(named), _left_out(script.usual))
-        if call.dialect is FROZEN or any(dialect is FROZEN for dialect, _ in lines):  # these rules have no translation
+        # The frozen rules have no translation.
+        if call.dialect is FROZEN or any(dialect in (FROZEN, FROZEN_POSTGRES) for dialect, _ in lines):
             rows = [(text,) for text in _with_pragmas(lines, call.dialect)]
             return Result(_STATEMENTS, rows, len(rows), _left_out(script.usual))
     printer = Printer(name, record, call.dialect)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kvql.language.dialects import DOCUMENTS, KVQL, Dialect, dialect_of
+from kvql.language.dialects import DOCUMENTS, KVQL, Dialect, evaluation_dialect
 from kvql.support.records import NamedTuple
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ def rules_of_view(dialect: Dialect, reader: Rules) -> Rules:
 
 
 def rules_of(request: pb.Request) -> Rules:
-    dialect = dialect_of(request)
+    dialect = evaluation_dialect(request)
     if dialect is KVQL:
         return CURRENT
     if dialect.has_editions:
