@@ -276,7 +276,9 @@ def _ordering(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> Ordering:
     fields: list[tuple[str, ...]] = []
     for key, node in zip(sort.keys, nodes, strict=False):
         field = scan.field_of(node)
-        if field is None or key.descending is not descending or (fields and _has_nulls_ahead(scan, key, node)):
+        if field is None or key.descending is not descending:
+            break
+        if fields and field.declared is None and _has_nulls_ahead(scan, key, node):
             break
         fields.append(field.path)
     return Ordering(fields, descending, has_more=len(fields) < len(nodes))
@@ -301,6 +303,12 @@ def _has_nulls_ahead(scan: Scan, key: SortKey, node: Node) -> bool:
 def _place_nulls(scan: Scan, sort: Sort, nodes: Sequence[Node], lookup: Lookup, width: int) -> None:
     """Tell a walk through an index which keys have NULL as their largest value, although the index has it as the
     smallest. ``width`` is the number of keys with the same direction."""
+    paths = lookup.declared.paths
+    later = zip(sort.keys[1:width], nodes[1:width], strict=True)
+    fields = [scan.field_of(node) for key, node in later if _has_nulls_ahead(scan, key, node)]
+    sort.received.nulls_ahead = tuple(
+        [paths.index(one.path) for one in fields if one and one.path in paths[lookup.equal :]]
+    )
     if lookup.tied:
         width = lookup.tied - lookup.equal + sort.received.turn_in(lookup)
     keys = sort.keys[:width]

@@ -35,7 +35,7 @@ class Rows:
     """Counts the rows of a statement that satisfy its condition. Reading in the order of ORDER BY stops when there are
     enough."""
 
-    __slots__ = ("count", "moves_nulls", "spare", "turned", "wanted", "watches_mixture")
+    __slots__ = ("count", "moves_nulls", "nulls_ahead", "spare", "turned", "wanted", "watches_mixture")
 
     def __init__(self, wanted: int = 0) -> None:
         self.wanted = wanted
@@ -44,6 +44,8 @@ class Rows:
         """The number of pairs beyond ``wanted`` after which the index is given up, unless the end is near."""
         self.moves_nulls = False
         """Whether the first key of ORDER BY has NULL as its largest value. An index has it as the smallest."""
+        self.nulls_ahead: tuple[int, ...] = ()
+        """See ``Rounds.nulls_ahead``."""
         self.watches_mixture = False
         """Whether all pairs must be read if the field has both numbers and numeric strings."""
         self.turned: tuple[int, tuple[str, ...]] | None = None
@@ -210,6 +212,7 @@ async def _in_order(
     rounds.seen.update(others)
     if rows.moves_nulls:
         rounds.move_nulls(lookup.equal)
+    rounds.nulls_ahead = rows.nulls_ahead
     rounds.turned = rows.wanted if rows.turn_in(lookup) else 0
     most = min(rows.wanted + rows.spare, FOUND_MAX)
     while rounds.is_worth(most) and (found := await transaction.indexes.find(namespace, rounds.search)) is not None:
@@ -225,13 +228,17 @@ class Rounds:
     """The searches that read an index in order until a query has ``wanted`` rows. ``count`` returns how many it has.
     For ``tied``, see ``Lookup``."""
 
-    __slots__ = ("_count", "_later", "_tied", "_wanted", "search", "seen", "turned")
+    __slots__ = ("_count", "_later", "_null_starts", "_tied", "_wanted", "nulls_ahead", "search", "seen", "turned")
 
     def __init__(self, search: Search, tied: int, wanted: int, count: Callable[[], int]) -> None:
         self.search = search._replace(limit=wanted)
         self.seen: set[str] = set()
         self.turned = 0
         """The number of rows to take from the other end of the last ties, as for ``ORDER BY a, b DESC``, or 0."""
+        self.nulls_ahead: tuple[int, ...] = ()
+        """The positions of the later fields that ORDER BY … DESC begins with NULL, as for ``b`` in ``a DESC, b DESC``.
+        A walk backwards meets these NULLs last, so it must look them up for the ``a`` at which it stops."""
+        self._null_starts: list[str] = []
         self._tied, self._wanted, self._count = tied, wanted, count
         self._later: tuple[str, str | None] | None = None
         """The range to read once the search has come to its end."""
@@ -276,12 +283,20 @@ class Rounds:
     def advance(self, last: str | None) -> bool:
         """Let ``search`` find the entries after ``last``. Return False if the query needs none of them."""
         has_enough = last is not None and self._count() >= self._wanted and is_ordered(last)
+        if has_enough and last is not None and self.nulls_ahead:
+            parts = term_of(last).split(PART)
+            self._null_starts = [PART.join([*parts[:at], ""]) for at in self.nulls_ahead]
+            self.nulls_ahead = ()
         if last is None and self._later is not None and (missing := self._wanted - self._count()) > 0:
             self.search = Search(self.search.name, (self._later,), missing, self.search.order)
             self._later = None
             return True
         if last is None or (has_enough and not self._tied):
-            return False
+            if not self._null_starts:
+                return False
+            start = self._null_starts.pop()
+            self.search = Search(self.search.name, ((start, start + AFTER_NULL),), SPARE_MAX)
+            return True
         name, [(start, end)], limit, order = self.search
         if has_enough:  # only the pairs that tie with the last one are missing
             self._later = None

@@ -298,7 +298,7 @@ class Loops:
                 from kvql_server.statements.prepared.codegen_type_checks import unless_mixed
 
                 lookup = f"{code.bind(unless_mixed)}(io, {storage}, {lookup})"
-            walk = f"{lookup}, {scan.lookup.tied}, {scan.received.moves_nulls}"
+            walk = f"{lookup}, {scan.lookup.tied}, {scan.received.moves_nulls}, {scan.received.nulls_ahead}"
             rest = f"{walk}, {self._sorted[scan]}, {wanted}, {code.bind(_Containers())}"
             pairs = f"{code.bind(_in_order)}(io, {storage}, {path}, {rest})"
         elif scan.lookup is not None:
@@ -701,6 +701,7 @@ def _in_order(
     lookup: Lookup,
     tied: int,
     moves_nulls: bool,
+    nulls_ahead: tuple[int, ...],
     count: Callable[[], int],
     wanted: int,
     containers: _Containers,
@@ -711,6 +712,7 @@ def _in_order(
         _check_others(io, storage, lookup)
     need(not lookup.loose or not containers.keys(io, storage, lookup))
     rounds = indexed.Rounds(lookup.search, tied, wanted, count)
+    rounds.nulls_ahead = nulls_ahead
     if moves_nulls:
         rounds.move_nulls(lookup.equal)
     while True:

@@ -9,6 +9,7 @@ import kvql
 from tests.soak import columns
 
 ORDERS = ["a", "a DESC", "a, b", "a, b DESC", "a DESC, b", "a NULLS FIRST, b", "a, b NULLS FIRST", "a, b, c"]
+ORDERS += ["a DESC, b DESC", "a DESC, b DESC, c DESC", "a DESC, b DESC, c", "a DESC NULLS LAST, b DESC"]
 CONDITIONS = ["", "WHERE c = 1", "WHERE a > 1", "WHERE a = 2", "WHERE b IS NULL", "WHERE a IS NULL"]
 
 
@@ -81,3 +82,15 @@ def test_a_subquery_reads_missing_values_last_from_an_index():
         expected = con.execute(query).fetchall()
         con.execute("CREATE INDEX ON t (owner, a)")
         assert con.execute(query).fetchall() == expected == [([4, 8],), ([5, 1],), ([2, 10],), ([7, 11],)]
+
+
+def test_a_descending_index_walk_stops_before_the_end_of_a_large_group():
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute("CREATE TABLE t (id int PRIMARY KEY, a int, b int)")
+        con.execute("INSERT INTO t SELECT n, n % 2, nullif(n, 7) FROM generate_series(1, 600) n")
+        con.execute("CREATE INDEX ON t (a, b)")
+        query = "SELECT id FROM t ORDER BY a DESC, b DESC LIMIT 3"
+        assert con.execute(query).fetchall() == [(7,), (599,), (597,)]
+        cursor = con.execute(f"EXPLAIN ANALYZE {query}")
+        read = dict(zip([column[0] for column in cursor.description], cursor.fetchone(), strict=True))
+        assert read["rows"] < 10
