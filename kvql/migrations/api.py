@@ -21,6 +21,7 @@ from kvql.migrations.scripts import Migration
 from kvql.protocol.origin import first_claims
 from kvql.result import Result
 from kvql.scripts import programs
+from kvql.scripts.given_names import GivenNames
 from kvql.scripts.pipelining import can_pipeline
 
 
@@ -51,7 +52,7 @@ def migrate(
     variables = programs.variables_of(parameters)
     if (dry_run or undo) and baseline is not None:
         raise errors.error(errors.INVALID, f"{'undo' if undo else 'dry_run'} and baseline cannot be used together")
-    found = scripts.find(os.fspath(folder), takes_sql=sql, sql_option="sql=True", may_be_empty=undo)
+    found = scripts.find(os.fspath(folder), takes_sql=sql, sql_option="sql=True", is_undo=undo)
     result_warnings.warn(found.notices)
     with closing(_own_connection(target)) as connection:
         client = connection._client
@@ -63,6 +64,7 @@ def migrate(
             return [undone.name]
         if baseline is not None:
             return [one.name for one in migrator.baseline(baseline)]
+        migrator.check_names(GivenNames(variables))
         if (mistake := next(migrator.mistakes(), None)) is not None:
             raise mistake
         return [one.name for one in (migrator.dry_run() if dry_run else migrator.apply())]

@@ -23,6 +23,7 @@ from kvql.migrations.records import Record
 from kvql.migrations.scripts import Migration
 from kvql.migrations.undoing import Undone
 from kvql.result import Notice
+from kvql.scripts.given_names import GivenNames
 
 if TYPE_CHECKING:
     from kvql.client import Client
@@ -90,6 +91,12 @@ class Migrator:
 
     def pending(self) -> list[Migration]:
         return [one for one in self._migrations if one.version not in self._records]
+
+    def check_names(self, given: GivenNames) -> None:
+        """Raise an error if a parameter seems to be a misspelling of one that a pending script has a default for."""
+        for one in reversed(self._migrations):
+            given.search(one.text(), will_run=one.version not in self._records)
+        given.check()
 
     def mistakes(self) -> Iterator[Error]:
         """Yield the reasons not to begin."""

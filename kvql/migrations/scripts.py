@@ -14,7 +14,7 @@ from kvql.client.lane import ends_transaction
 from kvql.errors import Error
 from kvql.migrations import checksums
 from kvql.protocol import phrases
-from kvql.result import Notice, WarningNotice
+from kvql.result import Notice
 from kvql.scripts.programs import placed
 from kvql.scripts.reading import Text, open_file
 from kvql.span import Span
@@ -127,10 +127,10 @@ class Folder(NamedTuple):
     notices: list[Notice]
 
 
-def find(folder: str, *, takes_sql: bool, sql_option: str, may_be_empty: bool = False) -> Folder:
-    """Read the scripts of a folder. Raise an error if their order is not clear.
+def find(folder: str, *, takes_sql: bool, sql_option: str, is_undo: bool = False) -> Folder:
+    """Read the scripts of a folder. Raise an error if their order is not clear, or if a script would be left out.
 
-    ``sql_option`` is what the user must write for ``takes_sql``.
+    ``sql_option`` is what the user must write for ``takes_sql``. An undo needs no scripts, so it accepts any folder.
     """
     if not os.path.isdir(folder):
         raise errors.error(errors.NO_SUCH_FILE, f"{folder} is not a folder").about(subject=folder)
@@ -138,18 +138,18 @@ def find(folder: str, *, takes_sql: bool, sql_option: str, may_be_empty: bool = 
     ups = {version_of(name) for name in names if not is_down_file(name)}
     found: dict[int, Migration] = {}
     notices: list[Notice] = []
+    left_out: list[str] = []
     for name in names:
-        path, version = os.path.join(folder, name), version_of(name)
+        path = os.path.join(folder, name)
+        version = version_of(name)
         is_sql = name.lower().endswith(".sql")
         if version is None:
-            if (is_sql or name.lower().endswith(".kvql")) and not name.startswith("."):
-                notices.append(Notice(f"{path} was skipped: migration files must be named like 001_users.kvql"))
+            if (is_sql or name.lower().endswith(".kvql")) and not name.startswith(".") and os.path.isfile(path):
+                left_out.append(name)
         elif is_down_file(name) and version in ups:
             notices.append(Notice(f"{path} was skipped: it is a down migration"))
         elif is_sql and not takes_sql:
-            notices.append(
-                WarningNotice(f"{path} was skipped: its name ends in .sql", f"to apply it, add {sql_option}")
-            )
+            left_out.append(name)
         elif version >= 10**_DIGITS_MAX:
             raise errors.error(
                 errors.INVALID, f"{path}: the migration number is too long (the limit is {_DIGITS_MAX} digits)"
@@ -159,12 +159,36 @@ def find(folder: str, *, takes_sql: bool, sql_option: str, may_be_empty: bool = 
             raise errors.error(errors.INVALID, message, hint="renumber the script that has not been applied yet")
         else:
             found[version] = read(version, path)
-    if not found and not may_be_empty:
-        hint = next((one.hint for one in notices if one.hint), None)
+    if not found and not is_undo and not any(map(version_of, left_out)):
         message = f"{folder} has no script with a name like 001_users.kvql"
-        hint = hint and f"to apply its .sql files, add {sql_option}"
-        raise errors.error(errors.NO_SUCH_FILE, message, hint=hint).about(subject=folder)
+        raise errors.error(errors.NO_SUCH_FILE, message).about(subject=folder)
+    if left_out and not is_undo and (unused := _not_included(folder, left_out, list(found.values()))):
+        raise _would_be_skipped(folder, unused[0], sql_option)
     return Folder([found[version] for version in sorted(found)], notices)
+
+
+def _not_included(folder: str, names: list[str], scripts: list[Migration]) -> list[str]:
+    """Return the files that no script names, for example after SOURCE or IMPORT, not even through another file."""
+    waiting = list(scripts)
+    while waiting and names:
+        content = waiting.pop().content
+        if not any(name in content for name in names):
+            continue
+        words = [piece.text for piece in checksums.pieces(content) if not piece.is_comment]
+        included = [name for name in names if any(f"'{name}'" in word or f"/{name}'" in word for word in words)]
+        waiting += [read(0, os.path.join(folder, name)) for name in included]
+        names = [name for name in names if name not in included]
+    return names
+
+
+def _would_be_skipped(folder: str, name: str, sql_option: str) -> Error:
+    if version_of(name) is None:
+        reason = "its name is not like 001_users.kvql"
+        hint = "rename it, or move it to another folder"
+    else:
+        reason = "its name ends in .sql"
+        hint = f"to apply it, add {sql_option}; otherwise move it to another folder"
+    return errors.error(errors.INVALID, f"{os.path.join(folder, name)} would be skipped, because {reason}", hint=hint)
 
 
 def read(version: int, path: str) -> Migration:

@@ -127,8 +127,12 @@ def parse_target(text: str | os.PathLike[str]) -> Target:
             raise _invalid(text, _TARGETS)
         if _HOST_AND_PORT.fullmatch(text) and not os.path.exists(text):
             raise _invalid(text, f"use kvql://{text} for a server, or ./{text} for a folder")
-        if "@" in text and is_missing_name(text):  # do not show the text, because it may contain a password
-            raise errors.error(errors.CANNOT_CONNECT, "there is no such folder", hint=SERVER_HINT)
+        if _lacks_scheme(text):  # do not show the text, because it may contain a password
+            raise errors.error(
+                errors.CANNOT_CONNECT,
+                "there is no such folder",
+                hint=f"{SERVER_HINT}; to create a folder, start with ./",
+            )
         return Target("folder", text)
     match scheme[1].lower():
         case "kvql":
@@ -138,6 +142,13 @@ def parse_target(text: str | os.PathLike[str]) -> Target:
         case "redis" | "rediss" | "redis+unix":
             return _redis(text)
     raise _invalid(text, f"{scheme[1]}:// is not supported; use kvql://user@host:7443/namespace")
+
+
+def _lacks_scheme(text: str) -> bool:
+    """Return whether a path starts with a login or with hosts, as in ``ann@db/shop``, rather than with a folder."""
+    first = text.replace(os.sep, "/").partition("/")[0]
+    is_address = "@" in first or any(map(_HOST_AND_PORT.fullmatch, first.split(",")))
+    return is_address and not os.path.exists(os.path.expanduser(first))
 
 
 def is_missing_name(text: str) -> bool:

@@ -27,6 +27,7 @@ from kvql_shell.render import terminal_text
 from kvql_shell.session import Access, Session
 
 if TYPE_CHECKING:
+    from kvql.scripts.given_names import GivenNames
     from kvql_shell.commands.dispatch import Shell
     from kvql_shell.scripts.script import Runner
 
@@ -101,6 +102,7 @@ def _shell(options: Arguments) -> int:
         raise Misuse("--preview requires -f FILE or -c TEXT; at the prompt, use SHOW DIFF TRANSACTION")
     parameters = script.given_parameters(options)
     texts = [sources.argument(text) if option == "-c" else sources.opener(text) for option, text in options.texts]
+    names = None if interactive else _checked_names(parameters, options.texts or [("-f", sources.STANDARD_INPUT)])
     file = _data_file(options, settings)
     if file is not None and not texts and _is_standard_input(file):
         raise Misuse(f'cannot read both data and statements from standard input; use -c: kvql {file} -c "SELECT …"')
@@ -126,6 +128,7 @@ def _shell(options: Arguments) -> int:
                 )
             )
         runner = _runner(session, options, output, parameters)
+        runner.given_names = names
         for opener in texts or [sources.standard_input()]:
             with opener as text:
                 if runner.run(text).ended:
@@ -202,10 +205,10 @@ def _access(options: Arguments, settings: Config, output: Output) -> Access:
     """
     from kvql.transport.target import SERVER_HINT
 
+    _check_named(options.target, "TARGET")
     chosen = config.target(options.target, os.environ, settings)
     unused = ", ".join(options.for_server)
     ca = options.ca or os.environ.get("KVQL_CA") or settings.ca
-    # an empty target is more likely an unset shell variable than a request for the local server
     is_default_server = not chosen.named and options.target is None and bool(options.user)
     if is_default_server:
         from kvql_shell import default_server
@@ -292,6 +295,23 @@ def _runner(
     return runner
 
 
+def _checked_names(parameters: dict[str, Any], texts: Sequence[tuple[str, str]]) -> GivenNames | None:
+    """Refuse a misspelled name after ``--set``. ``texts`` has the option and the argument of each script."""
+    if not parameters:
+        return None
+    from kvql.scripts.given_names import GivenNames
+    from kvql.scripts.reading import Text
+
+    names = GivenNames(parameters)
+    for option, text in texts:
+        if option == "-c":
+            names.search(Text(iter((text,))))
+        else:
+            names.search_file(text)
+    names.check()
+    return names
+
+
 def _for_person(access: Access, output: Output) -> Access:
     """Prepare the access of the prompt, the console or migrate: announce a new store, make none among other files."""
     from kvql.transport.target import has_other_files
@@ -330,12 +350,14 @@ def _run(options: Arguments) -> int:
     parameters = script.given_parameters(options)
     start = None if options.start is None else skipping.place(options.start)
     opener = sources.opener(file)
+    names = _checked_names(parameters, [("-f", file)])
     with _session(_access(options, settings, output), options, output) as session:
         with opener as text:
             watched = sys.stderr.isatty()
             progress = Progress(sys.stderr, shown=watched, bytes_total=sources.size(file))
             session.client.on_commit(progress.changed if watched else None)
             runner = _runner(session, options, output, parameters, progress)
+            runner.given_names = names
             outcome = runner.run(text, start)
             progress.clear()
             code = runner.end()
@@ -372,7 +394,6 @@ def _named_store(options: Arguments, output: Output) -> Access | None:
         if options.for_server:
             raise Misuse(f"login options require --store ({', '.join(options.for_server)})")
         return None
-    _check_named(options.target, "TARGET")
     return _for_reading(_access(options, config.load(os.environ), output))
 
 
@@ -415,7 +436,6 @@ def _ping(options: Arguments) -> int:
     from kvql_shell.subcommands import check_fmt_schema_ping
 
     output = Output.standard(None)
-    _check_named(options.target, "TARGET")
     access = _access(options, config.load(os.environ), output)
     access.target.check_exists()
     return check_fmt_schema_ping.ping(access)

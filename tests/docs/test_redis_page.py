@@ -84,7 +84,7 @@ def copies(command: str, server: Server, new: str, password: str) -> None:
         old.mset({f"order:{number}": number for number in range(2_500)} | {"photo": b"\xff\0", "json": '{"a": 1}'})
         old.hset("ann", mapping={"city": "Ulm", "age": 31})
         old.expire("ann", 5_000)
-        arguments = shlex.split(command.replace("redis://127.0.0.1:6379/0?", f"{url}&"))
+        arguments = shlex.split(command.replace("redis://127.0.0.1:6379/0", shlex.quote(url)))
         arguments[3] = f"{server.url.replace(ADMIN, 'shop')}/main"
         subprocess.run(
             [KVQL, *arguments[1:]],

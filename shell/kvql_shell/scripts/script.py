@@ -32,10 +32,10 @@ if TYPE_CHECKING:
     from kvql.client import Client
     from kvql.files.skipped import SkippedFiles
     from kvql.parser import Parsed
+    from kvql.scripts.given_names import GivenNames
     from kvql_shell.arguments import Arguments
     from kvql_shell.render.rows_by_primary_key import Naming
     from kvql_shell.scripts.habits import Habits
-    from kvql_shell.scripts.set_option_names import GivenNames
 
 ROLLED_BACK: Final = "the open transaction was rolled back"
 _NOT_KEPT: Final = "all changes since BEGIN were rolled back"
@@ -96,11 +96,7 @@ class Runner(runner.Runner):
         self.is_strict = is_strict
         """Whether a statement fails if a notice means that its answer may be wrong."""
         self.given_names: GivenNames | None = None
-        """None at the prompt, and without parameters."""
-        if parameters and ask is None:
-            from kvql_shell.scripts import set_option_names
-
-            self.given_names = set_option_names.GivenNames(parameters)
+        """Set if the command line has parameters, except at the prompt."""
 
     def show_waiting(self) -> None:
         """Show the progress of long statements outside the prompt, if somebody watches."""
@@ -143,9 +139,6 @@ class Runner(runner.Runner):
 
         If a transaction is still open, this counts as an error.
         """
-        if self.given_names is not None and not self.outcome.ended:  # the rest of a script might have used a name
-            for warning in self.given_names.warnings():
-                self.output.warning(safe(warning))
         if self.client.transaction_state != "none":
             if self.outcome.code:
                 self.output.info(f"NOTICE: {_NOT_KEPT}")
@@ -204,7 +197,7 @@ class Runner(runner.Runner):
         """At the prompt, ask before a large change, and print advice after it."""
         self._fail_in_doubt("the statement was not run")  # its files are open, and their notices printed
         if self.given_names is not None and isinstance(statement, ast.Let) and statement.is_default:
-            self.given_names.defaulted.add(statement.name.text)  # with a value, the LET is not carried out
+            self.given_names.check_default(statement.name.text)  # with a value, the LET is not carried out
         if self.ask is None or self.text.name is not None:
             return super().carry_out(statement, source)
         from kvql.files.host import Host

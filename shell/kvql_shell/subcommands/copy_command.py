@@ -42,7 +42,7 @@ from kvql_shell.scripts import undo
 from kvql_shell.session import Access, Session
 from kvql_shell.subcommands import copy_definition, copy_guard, copy_views
 from kvql_shell.subcommands.copy_namespace import NamespaceCopy, needs_one_commit
-from kvql_shell.subcommands.copy_transactions import NoSingleCommit, in_one_commit, row_limit
+from kvql_shell.subcommands.copy_transactions import NoSingleCommit, in_one_commit, row_limit, snapshot_of
 from kvql_shell.subcommands.copying import Pass, has_pairs
 
 _PAUSE_S: Final = 1.0
@@ -187,13 +187,19 @@ class Command:
                 f"copying only {self._source.namespace} and skipping {names}; use --all to copy everything"
             )
         if self._options.dry_run:
-            return self._preview(target, revision)
+            with snapshot_of(self._source):
+                return self._preview(target, revision)
         if needs_one_commit(self._options):
             return self._copy_strictly(target)
         if self._is_atomic and target.foreign is not None:
             self._use_pages("the target is a Redis server")
         if self._options.follow:
             self._follow(target)
+            return self._copy_and_verify(target)  # without a snapshot, to notice writers that haven't stopped
+        with snapshot_of(self._source):
+            return self._copy_and_verify(target)
+
+    def _copy_and_verify(self, target: Client) -> int:
         for copy, one in self._pass(target).items():
             self._report("copied", copy, one)
         has_views = self._complete(target)

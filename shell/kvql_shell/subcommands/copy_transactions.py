@@ -58,10 +58,9 @@ def in_one_commit(
         attempts += 1
         is_committing = False
         try:
-            if source.foreign is None:
-                source.run(ast.Begin(read_only=True))
-            target.run(ast.Begin())
-            outcome = work()
+            with snapshot_of(source):
+                target.run(ast.Begin())
+                outcome = work()
             if may_commit(outcome):
                 is_committing = True
                 target.run(ast.Commit())
@@ -77,8 +76,20 @@ def in_one_commit(
                 raise NoSingleCommit(e) from None
             raise
         finally:
-            _roll_back(source)
             _roll_back(target)
+
+
+@contextmanager
+def snapshot_of(source: Client) -> Iterator[None]:
+    """Let all reads in the block see one state of the source, unless that is a Redis. The blocks can be nested."""
+    if source.foreign is not None or source.transaction_state != "none":
+        yield
+        return
+    source.run(ast.Begin(read_only=True))
+    try:
+        yield
+    finally:
+        _roll_back(source)
 
 
 @contextmanager

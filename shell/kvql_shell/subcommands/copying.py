@@ -60,7 +60,7 @@ _UNCERTAIN: Final = frozenset(
 )
 """Errors of a dry run that the copy itself may not get: they depend on the user, or on the copy's other changes."""
 _SHOWN_AT_ONCE: Final = 64
-_NATIVE: Final = "add ?collections=native to the source URL to preserve its type"
+_NATIVE: Final = "remove collections=json from the source URL to preserve its type"
 _READ: Final = "SELECT {0}key, {0}value, key.expires_at, key.type WHERE key = ''"
 _KEYS: Final = "SELECT {0}key WHERE key = ''"
 _WRITE: Final = """INSERT ({0}key, {0}value, key.expires_at) VALUES ('', '', NULL)
@@ -204,6 +204,7 @@ class Copy:
         """The columns in which the target would replace an absent NULL by its default."""
         self._json_columns = [*{*self._source.description.json_columns} & {*self._target.description.json_columns}]
         self._spelling = json_columns.for_table(has_constraints=bool(self._target.description.constraints))
+        self._began = datetime.now(UTC)
         self._at_once = 16
         """The number of pairs that are read together. It is small if the last pairs were large."""
         # the state of the current pass
@@ -309,6 +310,8 @@ class Copy:
             raise _refused(f"cannot compare with the existing pair in the target: {other}")
         if self._target.text(pair.key) is None:
             raise errors.error(errors.INVALID, "key is not valid UTF-8")
+        if other is None and self._has_expired_meanwhile(pair):
+            return None
         if pair.collection:
             rows, change = self._source.rows_of(pair)
             is_equal = self._has_collection(pair, rows, other)
@@ -318,6 +321,10 @@ class Copy:
         if change:
             self._converted[change] += 1
         return None if is_equal else _Write(pair, other, change)
+
+    def _has_expired_meanwhile(self, pair: Pair) -> bool:
+        """Return whether a pair has expired during the copy, so that only the source's snapshot still has it."""
+        return pair.expires_at is not None and self._began - _EXPIRY <= pair.expires_at <= datetime.now(UTC)
 
     def _has_collection(self, pair: Pair, rows: Iterable[members.Row], other: Pair | None) -> bool:
         if self._target.redis is not None:
@@ -340,7 +347,7 @@ class Copy:
             if not self._nulls or (other is not None and _equal(pair, other)):
                 return pair, ""
             return pair._replace(value=with_nulls(pair.value, self._nulls, self._target.description.fields)), ""
-        if self._source.redis.plain and original.kind in ("sorted set", "stream"):
+        if self._source.redis.copies_plain and original.kind in ("sorted set", "stream"):
             raise _refused(f"Redis clients cannot use a {original.kind} that has been converted to JSON; {_NATIVE}")
         if type(pair.value) is Json:
             pair = pair._replace(value=Json.parse(pair.value.text))

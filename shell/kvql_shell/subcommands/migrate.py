@@ -14,6 +14,7 @@ from kvql.migrations import scripts
 from kvql.migrations.migrator import Migrator, State
 from kvql.migrations.scripts import Migration
 from kvql.result import Result, ResultColumn
+from kvql.scripts.given_names import GivenNames
 from kvql.span import Position
 from kvql_shell import exits
 from kvql_shell.display.output import Output
@@ -24,7 +25,6 @@ from kvql_shell.scripts import preview, script
 if TYPE_CHECKING:
     from kvql.client import Client
     from kvql_shell.arguments import Arguments
-from kvql_shell.scripts.set_option_names import GivenNames
 
 _STATUS: Final = tuple(map(ResultColumn, State._fields))
 _UNCHANGED: Final = "nothing was changed"
@@ -33,7 +33,7 @@ _UNCHANGED: Final = "nothing was changed"
 def find(options: Arguments, output: Output) -> list[Migration]:
     """Return the scripts of the folder, and print a notice for each file that is left out."""
     try:
-        found = scripts.find(options.files[0], takes_sql=options.sql, sql_option="--sql", may_be_empty=options.undo)
+        found = scripts.find(options.files[0], takes_sql=options.sql, sql_option="--sql", is_undo=options.undo)
     except Error as e:
         usage = "usage: kvql migrate FOLDER TARGET" if e.facts.get("subject") == options.files[0] else ""
         raise Misuse("; ".join(filter(None, [e.message, e.hint or usage]))) from None
@@ -105,8 +105,6 @@ class Command:
                 self._apply()
         except Error as e:
             return self._report(e)
-        for warning in self._given_names.warnings():
-            self._output.warning(safe(warning))
         return exits.FINE
 
     def _status(self) -> int:
@@ -116,6 +114,7 @@ class Command:
 
     def _check(self) -> int:
         """Print the reasons not to begin, and notices about gaps."""
+        self._migrator.check_names(self._given_names)
         code = exits.FINE
         for error in self._migrator.mistakes():
             self._output.error(error, error.file, error.first)

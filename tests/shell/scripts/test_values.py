@@ -118,20 +118,32 @@ def test_fmt_aligns_json_but_not_in_a_migration(run: Run) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("command", ["-f 1.kvql", "run 1.kvql", "migrate . :memory:"])
-def test_a_misspelled_name_gets_a_warning(run: Run, command: str) -> None:
-    Path("1.kvql").write_text("LET least DEFAULT 10; PUT a ':laest'")
-    printed = run(*command.split(), "--strict", "--set", "laest=5", "--set", "other=1")
-    assert b"WARNING: parameter laest was not used, and least kept its default value; did you mean least?" in printed
-    assert printed.count(b"WARNING") == 1
+def test_a_misspelled_name_stops_the_script_before_it_runs(run: Run, command: str) -> None:
+    Path("1.kvql").write_text("SELECT 'began'; SOURCE 'part.kvql'; PUT a ':laest'")
+    Path("part.kvql").write_text("LET least DEFAULT 10")
+    printed = run(*command.split(), "--set", "laest=5", "--set", "other=1", code=3)
+    assert b"parameter laest is not used, and least would keep its default value" in printed
+    assert b"began" not in printed
+
+
+def test_a_misspelled_name_stops_a_piped_script_at_its_default(run: Run) -> None:
+    printed = run("--set", "day=30", given=b"LET days DEFAULT 7; SELECT 'reached';", code=3)
+    assert b"did you mean days?" in printed and b"reached" not in printed
+
+
+@pytest.mark.parametrize("command", ["|-c|PUT a 1", "|-f|1.kvql", "run|1.kvql|"])
+def test_an_empty_target_is_refused(run: Run, command: str) -> None:
+    Path("1.kvql").write_text("PUT a 1")
+    assert b"TARGET is empty" in run(*command.split("|"), code=1)
 
 
 @pytest.mark.parametrize("use", ["PUT a :day2", 'PUT a {"n": :day2}', "LET day2 DEFAULT 1", "SOURCE 'use.kvql'"])
-def test_a_similar_name_that_is_used_gets_no_warning(run: Run, use: str) -> None:
+def test_a_similar_name_that_is_used_is_accepted(run: Run, use: str) -> None:
     Path("use.kvql").write_text("PUT a :day2")
     assert run("--set", "day2=5", "-c", "LET day1 DEFAULT 10; SELECT :day1", "-c", use) == b"10\n"
 
 
-def test_an_unused_name_gets_no_warning_if_no_default_was_taken(run: Run) -> None:
+def test_an_unused_name_is_accepted_if_no_default_was_taken(run: Run) -> None:
     assert run("--set", "day1=4", "--set", "day2=5", "-c", "LET day1 DEFAULT 10; SELECT :day1") == b"4\n"
 
 

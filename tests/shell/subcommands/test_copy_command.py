@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from kvql_shell.main import main
+from kvql_shell.subcommands import copying
 from kvql_shell.subcommands.copying import Copy
 
 from kvql.client import connect
@@ -227,3 +228,30 @@ def test_a_copy_under_another_name_has_its_own_sequence_and_is_private(copy: Run
     assert (code, "NOTICE" in said, "not copied to target namespace u: option public" in said) == (0, False, True)
     assert ask("./a", "SELECT nextval('u_id_seq'), nextval('ids')") == [(2, 2)]
     assert "public" not in str(ask("./a", "SHOW CREATE TABLE u"))
+
+
+@pytest.mark.parametrize("flags", [[], ["--replace"]])
+def test_a_busy_source_is_copied_from_one_snapshot(
+    copy: Run, monkeypatch: pytest.MonkeyPatch, flags: list[str]
+) -> None:
+    ask("./bank", "INSERT INTO main SELECT 'k' || n, 100 FROM generate_series(10, 49) n")
+    read = copying._Side.pairs
+
+    def read_and_transfer(side: Any, keys: Any, *, as_bytes: bool) -> Any:
+        found = read(side, keys, as_bytes=as_bytes)
+        ask("./bank", "BEGIN", "UPDATE k10 (value - 1)", "UPDATE k49 (value + 1)", "COMMIT")
+        return found
+
+    monkeypatch.setattr(copying._Side, "pairs", read_and_transfer)
+    code, said = copy("./bank", "./new", *flags)
+    assert code == 0 and "verified" in said
+    assert ask("./new", "SELECT min(value), max(value)") == [(100, 100)]
+
+
+@pytest.mark.parametrize("target", ["ann@localhost:7443/shop", "ann:secret@db/shop", "db1:7443,db2:7443/shop"])
+def test_a_server_without_its_scheme_does_not_become_a_folder(copy: Run, target: str) -> None:
+    ask("./shop", "PUT a 1")
+    code, said = copy("./shop", target)
+    assert code and "kvql://" in said and "secret" not in said
+    assert sorted(os.listdir()) == ["config.toml", "shop"]
+    assert copy("./shop", f"./{target}")[0] == 0

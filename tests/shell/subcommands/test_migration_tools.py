@@ -112,12 +112,21 @@ def test_an_applied_down_section_stays_accepted():
 def test_sql_files(capsys):
     write("2_note.up.sql", SECOND)
     write("2_note.down.sql", "DROP TABLE pay")
-    assert main([*MIGRATE, "--strict"]) == 3
+    assert main(MIGRATE) == 1
     assert not os.path.exists("store")
-    assert main(MIGRATE) == 0
     assert "add --sql" in capsys.readouterr().err
     assert main([*MIGRATE, "--strict", "--sql"]) == 0
     assert ask("SELECT note FROM pay") == [(None,)]
+
+
+@pytest.mark.parametrize("name", ["V2__note.kvql", "2.1_note.kvql", "note.sql"])
+def test_a_misnamed_script_is_refused_unless_it_is_included(name, capsys):
+    write(name, SECOND)
+    write("3.kvql", f"-- see '{name}'\nPUT a 1")
+    assert main([*MIGRATE, "--sql"]) == 1
+    assert f"{name} would be skipped" in capsys.readouterr().err and not os.path.exists("store")
+    write("3.kvql", f"SOURCE '{name}'")
+    assert main(MIGRATE) == 0
 
 
 @pytest.mark.parametrize("door", ["command", "function"])
@@ -210,14 +219,18 @@ def test_python(server):
     write("2.kvql", "LET n DEFAULT 1; SOURCE 'part.kvql';")
     write("part.kvql", "INSERT INTO pay VALUES (:n, 0);")
     write("3.kvql", "INSERT INTO pay VALUES (3, 0);\nSELECT 1 / 0;")
-    write("4.sql", SECOND)
     with server.connect() as con:
         con.execute("USE main")
-        with pytest.warns(kvql.ResultWarning, match="sql=True"), pytest.raises(kvql.DataError) as raised:
+        with pytest.raises(kvql.DataError, match="parameter nn is not used"):
+            kvql.migrate("db", con, {"nn": 2})
+        with pytest.raises(kvql.DataError) as raised:
             kvql.migrate("db", con, {"n": 2})
         assert (raised.value.file, raised.value.line) == ("db/3.kvql", 2)
         assert kvql.migrate("db", con, baseline=3) == ["3.kvql"]
+        write("4.sql", SECOND)
+        with pytest.raises(kvql.DataError, match="sql=True"):
+            kvql.migrate("db", con)
         assert kvql.migrate(Path("db"), con, sql=True) == ["4.sql"]
         assert con.execute("SELECT id, note FROM pay ORDER BY id").fetchall() == [(1, None), (2, None)]
         with con.transaction(), pytest.raises(kvql.Error, match="inside a transaction"):
-            kvql.migrate("db", con)
+            kvql.migrate("db", con, sql=True)

@@ -34,6 +34,12 @@ _FORM: Final = re.compile(
     rb"--[^\r\n]{1,70}\r?\n(?:[\w-]+:[^\n]*\n){0,4}content-disposition: *form-data", re.IGNORECASE
 )
 """The beginning of a form (RFC 7578). Some clients send one with the type of the file in it."""
+_BEFORE_COMMENT: Final = re.compile(
+    r"""(?: (?<!\w)[eE]'(?:[^'\\]++|\\.|(?!))*+'? | '[^']*+'? | "(?:[^"\\]++|\\.|(?!))*+"? | /\*.*?(?:\*/|\Z)
+          | (?<!\w)(\$(?:[^\W\d]\w*+)?\$).*?(?:\1|\Z) | [^-'"/$eE]++ | -(?!-) | [/$eE] | (?!) )*+""",
+    re.VERBOSE | re.DOTALL,
+)
+"""Matches statements up to their first ``--`` comment."""
 
 
 class Refused(Error):
@@ -135,11 +141,26 @@ def query(request: Request, body: bytes) -> Query:
             if getattr(own, name) != getattr(defaults, name):
                 setattr(asked, name, getattr(own, name))
     elif text:
+        _check_line_breaks(request, text)
         asked.query = text
     if asked.format is None:
         accepted = [kind.partition(";")[0].strip().lower() for kind in request.headers.get("accept", "").split(",")]
         asked.format = _ACCEPTED.get(accepted[0], "json")  # type: ignore[assignment]  # one of the formats
     return asked
+
+
+def _check_line_breaks(request: Request, text: str) -> None:
+    """Refuse a script whose line breaks ``curl -d @FILE`` has removed, if a comment now hides the rest of it."""
+    is_form = request.headers.get("content-type", "").lower().startswith("application/x-www-form-urlencoded")
+    if not is_form or "--" not in text or "\n" in text:
+        return
+    code = _BEFORE_COMMENT.match(text)
+    if code is not None and code.end() < len(text):
+        raise errors.error(
+            errors.INVALID,
+            "the request has a -- comment but no line breaks, so the comment may hide part of a statement",
+            hint="curl -d removes the line breaks from a file; use curl --data-binary @FILE, or remove the comment",
+        )
 
 
 async def pieces(request: Request, caller: Caller, settings: Settings, setting: str) -> AsyncIterator[bytes]:

@@ -41,7 +41,7 @@ def test_all_pairs(store: Redis, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     assert done.returncode == exits.FINE, done.stderr
     assert "verified: 2,502 pairs compared, 0 written, 0 deleted" in done.stderr
     found = copied(tmp_path / "new")
-    assert found == {f"page:{number}.html": number for number in range(2_500)} | {"hash": {"n": 1.5}, "short": "x"}
+    assert found == {f"page:{number}.html": number for number in range(2_500)} | {"hash": {"n": "1.50"}, "short": "x"}
 
     client.delete("page:1.html")
     client.set("page:2.html", "new")
@@ -81,7 +81,7 @@ def test_pairs_that_do_not_fit_are_listed(store: Redis, tmp_path: Path, monkeypa
     client = store.client()
     client.mset({"good": 1, " space": 2, "large": "x" * 1_100_000})
     client.rpush("long", *["x" * 100_000] * 11)
-    done = run(store.url(), "./new", "--rejected", "left.jsonl")
+    done = run(store.url(0, "?collections=json"), "./new", "--rejected", "left.jsonl")
     assert done.returncode == exits.FAILED
     assert "3 pairs were not copied; see left.jsonl for the keys" in done.stderr
     rows = [json.loads(line) for line in (tmp_path / "left.jsonl").read_text(encoding="utf-8").splitlines()]

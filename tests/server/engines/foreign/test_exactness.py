@@ -38,7 +38,7 @@ def dumps(client: Any) -> dict[bytes, bytes]:
     return {key: client.dump(key) for key in client.keys("*")}
 
 
-@pytest.mark.parametrize("options", ["", "?values=text"])
+@pytest.mark.parametrize("options", ["", "&values=text"])
 def test_a_copy_has_the_same_bytes_or_rejects_the_pair(store: Redis, tmp_path: Path, options: str) -> None:
     client = store.client()
     client.mset(
@@ -48,7 +48,7 @@ def test_a_copy_has_the_same_bytes_or_rejects_the_pair(store: Redis, tmp_path: P
     client.hset("lines", mapping={"a\nb": "c\td", r"\x41": r"\x80"})
     client.rpush("list", PICKLE)
     client.set("late", 1, ex=10**15)
-    done = run(store.url(0, options), "./new")
+    done = run(store.url(0, f"?collections=json{options}"), "./new")
     assert done.returncode == exits.FAILED and "verified" not in done.stderr and "source changed" not in done.stderr
     assert reasons().keys() == {r"a\x09b", r"\xff", "list", "late", *([] if options else ["twice"])}
     assert "not valid UTF-8" in reasons()["list"] and "UTF-8" in reasons()[r"\xff"]
@@ -66,7 +66,7 @@ def test_a_copy_names_each_change_of_a_type(store: Redis, tmp_path: Path) -> Non
     client.xadd("stream", {"n": 1}, id="1-0")
     client.xgroup_create("empty", "group", mkstream=True)
     client.mset({"object": '{"a":1e2}', "array": "[1,2]"})
-    done = run(store.url(), "./typed")
+    done = run(store.url(0, "?collections=json"), "./typed")
     assert done.returncode == exits.FINE, done.stderr
     as_document = "a string containing JSON becomes a document"
     for change in ("a list", "a set", "a sorted set", as_document, "a string containing JSON is reformatted"):
@@ -74,8 +74,8 @@ def test_a_copy_names_each_change_of_a_type(store: Redis, tmp_path: Path) -> Non
     assert "2 pairs were converted: a stream becomes a JSON array" in done.stderr
     assert copied(tmp_path / "typed")["empty"] == []
 
-    done = run(store.url(0, "?values=text"), "./text")
-    assert done.returncode == exits.FAILED and "a list becomes a JSON array; add ?collections=native" in done.stderr
+    done = run(store.url(0, "?collections=json&values=text"), "./text")
+    assert done.returncode == exits.FAILED and "a list becomes a JSON array; remove collections=json" in done.stderr
     assert reasons().keys() == {"zset", "stream", "empty"}
     assert copied(tmp_path / "text") == {"list": ["a", 1], "set": ["a", "b"], "object": '{"a":1e2}', "array": "[1,2]"}
 
@@ -111,7 +111,7 @@ def test_a_whole_redis_arrives_with_native_collections(
     server = Server(tmp_path / "server", arguments=("--redis", "127.0.0.1:0")).start()
     try:
         monkeypatch.setenv("KVQL_PASSWORD", PASSWORD)
-        arguments = store.url(0, "?collections=native"), f"{server.url}/main", "--ca", str(server.ca), "--replace"
+        arguments = store.url(), f"{server.url}/main", "--ca", str(server.ca), "--replace"
         with redis.Redis("127.0.0.1", server.redis_port, username=ADMIN, password=PASSWORD) as copy:
             copy.rpush("result", "old")
             copy.sadd("_kombu.binding", "old")

@@ -215,3 +215,15 @@ def test_an_uploaded_export_defines_its_table(client, tmp_path):
         con.executescript("CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t DEFAULT VALUES; EXPORT t TO 't.kvql'")
     upload(client, (tmp_path / "t.kvql").read_bytes(), name="t.kvql")
     assert client.query("INSERT INTO orders DEFAULT VALUES RETURNING id").rows == [[2]]
+
+
+def test_a_comment_in_a_form_without_line_breaks_is_refused(client):
+    def post(text):
+        form = {"content-type": "application/x-www-form-urlencoded"}
+        return client.send("POST", "/v1/query", text, form, namespace="shop")
+
+    assert post("""PUT a '--', b {"c": "\\"--"}, d (1 - -1) /* -- */""").status == 200
+    script = "DELETE FROM shop -- only one\n WHERE key = 'a'"
+    assert post(script.replace("\n", "")).failure == (400, "22023")
+    assert post(script).status == 200
+    assert post("SELECT key FROM shop ORDER BY key").rows == [["b"], ["d"]]

@@ -43,7 +43,9 @@ class RedisStore:
 
     def __init__(self, url: str) -> None:
         address = self._address = Address.parse(url)
-        self.name, self.writable, self.plain = address.shown, address.writable, address.plain
+        self.name = address.shown
+        self.writable = address.writable
+        self.copies_plain = address.native if address.plain is None else address.plain
         self.exact = False
         self.skips_expiring_fields = True
         self._escapes = Escapes()
@@ -106,7 +108,7 @@ class RedisStore:
         return count
 
     def _reader(self, namespace: str, parts: Collection[str], *, exact: bool) -> Reader:
-        values = Values(_exact_text if exact else self._escapes.text_of, plain=self.plain)
+        values = Values(_exact_text if exact else self._escapes.text_of, plain=bool(self._address.plain))
         reader = Reader(self._link(namespace), frozenset(parts), values, exact=exact)
         reader.skips_expiring_fields = self.skips_expiring_fields
         return reader
@@ -194,7 +196,7 @@ class RedisStore:
     ) -> Iterator[tuple[bytes, Original | str]]:
         """Yield the pairs with these keys that exist. For a pair that cannot be read exactly, yield the reason. With
         ``as_bytes``, the values are not converted, so that none fails for its content."""
-        values = _Unconverted(text_of, plain=True) if as_bytes else _Copied(self._address)
+        values = _Unconverted(text_of, plain=True) if as_bytes else _Copied(self._address, plain=self.copies_plain)
         reader = Reader(self._link(namespace), frozenset((VALUE, EXPIRES_AT)), values, exact=True)
         if self._address.native:
             reader.items_max = math.inf
@@ -230,8 +232,8 @@ class _Unconverted(Values):
 class _Copied(Values):
     """Makes the values for a copy into KVQL. Those that must become collections get None."""
 
-    def __init__(self, address: Address) -> None:
-        super().__init__(_exact_text, plain=address.plain)
+    def __init__(self, address: Address, *, plain: bool) -> None:
+        super().__init__(_exact_text, plain=plain)
         self._native = address.native
 
     def of(self, kind: bytes, reply: Any) -> Value:
@@ -242,7 +244,7 @@ class _Copied(Values):
         try:
             return super().of(kind, reply)
         except Unreadable as e:
-            raise Unreadable(f"{e}; add ?collections=native to the URL to preserve binary data") from None
+            raise Unreadable(f"{e}; remove collections=json from the URL to preserve binary data") from None
 
     def _document(self, items: Sequence[bytes]) -> Json | None:
         fields: dict[str, Any] = {}

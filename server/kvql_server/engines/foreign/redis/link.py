@@ -46,9 +46,10 @@ class Address:
     """The number of keys after which a scan fails."""
     pace_s: float = 0.0
     """The pause between two pages of a scan."""
-    plain: bool = False
-    """Whether values have the types that KVQL's server gives to those of Redis clients."""
-    native: bool = False
+    plain: bool | None = None
+    """Whether values have the types that KVQL's server gives to those of Redis clients. By default, they only do in
+    a ``native`` copy."""
+    native: bool = True
     """Whether a copy makes collections of lists, sets, sorted sets and streams, instead of JSON."""
 
     @classmethod
@@ -61,8 +62,8 @@ class Address:
             writable = {"yes": True, "no": False}[options.pop("write", "no")]
             scan_max = int(options.pop("scan_max", SCAN_MAX))
             pace_s = parse_interval(options.pop("pace", "0s")).total_seconds()
-            native = {"native": True, "json": False}[options.pop("collections", "json")]
-            plain = {"text": True, "typed": False}[options.pop("values", "text" if native else "typed")]
+            native = {"native": True, "json": False}[options.pop("collections", "native")]
+            plain = {"text": True, "typed": False, None: None}[options.pop("values", None)]
             arguments: dict[str, Any] = {name: value for name, value in options.items() if name.startswith("ssl_")}
             arguments |= {name: _BOOLEANS[options[name].lower()] for name in _SWITCHES if name in options}
             arguments |= {name: os.path.abspath(options[name]) for name in _PATHS if options.get(name)}
