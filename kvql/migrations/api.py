@@ -52,7 +52,7 @@ def migrate(
     variables = programs.variables_of(parameters)
     if (dry_run or undo) and baseline is not None:
         raise errors.error(errors.INVALID, f"{'undo' if undo else 'dry_run'} and baseline cannot be used together")
-    found = scripts.find(os.fspath(folder), takes_sql=sql, sql_option="sql=True", is_undo=undo)
+    found = scripts.find(os.fspath(folder), takes_sql=sql, sql_option="sql=True", applies=not undo, may_be_empty=undo)
     result_warnings.warn(found.notices)
     with closing(_own_connection(target)) as connection:
         client = connection._client

@@ -127,10 +127,11 @@ class Folder(NamedTuple):
     notices: list[Notice]
 
 
-def find(folder: str, *, takes_sql: bool, sql_option: str, is_undo: bool = False) -> Folder:
+def find(folder: str, *, takes_sql: bool, sql_option: str, applies: bool = True, may_be_empty: bool = False) -> Folder:
     """Read the scripts of a folder. Raise an error if their order is not clear, or if a script would be left out.
 
-    ``sql_option`` is what the user must write for ``takes_sql``. An undo needs no scripts, so it accepts any folder.
+    ``sql_option`` is what the user must write for ``takes_sql``. Unless the caller ``applies`` the scripts, one that is
+    left out only gets a notice.
     """
     if not os.path.isdir(folder):
         raise errors.error(errors.NO_SUCH_FILE, f"{folder} is not a folder").about(subject=folder)
@@ -159,11 +160,14 @@ def find(folder: str, *, takes_sql: bool, sql_option: str, is_undo: bool = False
             raise errors.error(errors.INVALID, message, hint="renumber the script that has not been applied yet")
         else:
             found[version] = read(version, path)
-    if not found and not is_undo and not any(map(version_of, left_out)):
+    if not found and not may_be_empty and not any(map(version_of, left_out)):
         message = f"{folder} has no script with a name like 001_users.kvql"
         raise errors.error(errors.NO_SUCH_FILE, message).about(subject=folder)
-    if left_out and not is_undo and (unused := _not_included(folder, left_out, list(found.values()))):
-        raise _would_be_skipped(folder, unused[0], sql_option)
+    for name in _not_included(folder, left_out, list(found.values())):
+        error = _would_be_skipped(folder, name, sql_option)
+        if applies:
+            raise error
+        notices.append(Notice(error.message, error.hint))
     return Folder([found[version] for version in sorted(found)], notices)
 
 

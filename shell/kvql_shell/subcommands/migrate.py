@@ -32,8 +32,11 @@ _UNCHANGED: Final = "nothing was changed"
 
 def find(options: Arguments, output: Output) -> list[Migration]:
     """Return the scripts of the folder, and print a notice for each file that is left out."""
+    applies = not (options.undo or options.status)
     try:
-        found = scripts.find(options.files[0], takes_sql=options.sql, sql_option="--sql", is_undo=options.undo)
+        found = scripts.find(
+            options.files[0], takes_sql=options.sql, sql_option="--sql", applies=applies, may_be_empty=options.undo
+        )
     except Error as e:
         usage = "usage: kvql migrate FOLDER TARGET" if e.facts.get("subject") == options.files[0] else ""
         raise Misuse("; ".join(filter(None, [e.message, e.hint or usage]))) from None

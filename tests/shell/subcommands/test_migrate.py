@@ -59,6 +59,7 @@ def test_scripts_run_once_in_the_order_of_their_numbers(capsys: Any) -> None:
     write("5_late.kvql", step(5))
     os.remove("db/2_second.kvql")
     assert states(capsys) == ["applied", "missing", "pending", "applied"]
+    os.remove("db/part.kvql")
     assert main(COMMAND) == 0
     assert steps() == [1, 2, 10, 5]
     with kvql.connect("store") as con:
