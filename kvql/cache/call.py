@@ -37,8 +37,9 @@ class Call:
         self._function = function
         self._args = args
         self._kwargs = kwargs
-        # each hit uses these three; Python is slower at an attribute that the class has, too
+        # each hit uses these; Python is slower at an attribute that the class has, too
         self.result: Any = MISSING
+        self._captured = function.captured_suffix() if function.captures.variables else ""
         self._key = ""
         """Empty if the call runs without the cache."""
         self._records: Records | None = None
@@ -52,7 +53,7 @@ class Call:
         """Make the key if that needs no I/O. A task does so before other tasks can change the arguments."""
         with suppress(NeedsRecord):
             records = self._function.home.records
-            self._key = self._function.key(self._args, self._kwargs, may_ask=False)
+            self._key = self._function.key(self._args, self._kwargs, self._captured, may_ask=False)
             self._records = records
 
     def find(self, may_repeat: bool = True) -> bool:
@@ -68,7 +69,7 @@ class Call:
             if self._records is not home.records:
                 self._records = home.records
                 self._key = ""
-                self._key = function.key(self._args, self._kwargs)
+                self._key = function.key(self._args, self._kwargs, self._captured)
             if not function.is_checked:
                 function.check()
             self.result = function.read(self._key)
@@ -138,13 +139,15 @@ class Call:
 
     @contextmanager
     def computing(self) -> Iterator[None]:
+        captures = self._function.captures
         if self.claim is None:
-            yield
+            with captures.running():
+                yield
             return
         before = _COMPUTING.get()
         try:
             _COMPUTING.set({**before, self._key: self.claim.token})
-            with self._function.claims.renewed(self.claim):
+            with self._function.claims.renewed(self.claim), captures.running():
                 self._began_s = time.monotonic()
                 yield
         finally:
@@ -171,6 +174,8 @@ class Call:
             not self._key or self._records is not self._function.home.records
         ):  # in a new store, the key may be another's
             return
+        if function.captures.variables and function.captured_suffix() != self._captured:
+            return  # the data changed during the call, so the result may belong to either state
         try:
             self._store(results.encode(function.coding, result))
         except results.Refused as refusal:

@@ -7,14 +7,14 @@ from contextlib import suppress
 from datetime import timedelta
 from decimal import Decimal
 from functools import partial
-from types import CellType
 from typing import TYPE_CHECKING, Any
 
 from kvql import errors
 from kvql.cache import results
+from kvql.cache.captures import Captures
 from kvql.cache.keys import CallKeys
 from kvql.cache.naming import Identity, Rule, named, refuse_unknown_objects
-from kvql.cache.texts import Shape, Shows, digest
+from kvql.cache.texts import Shape, Shows
 from kvql.cache.traits import Traits
 from kvql.mapping.coding import Coding, Outdated
 from kvql.mapping.store import Store
@@ -41,7 +41,7 @@ class Function:
         coding: Coding,
         ttl: timedelta | None,
         wait_s: float,
-        cells: list[tuple[CellType, object]],
+        captures: Captures,
     ) -> None:
         self._attach(cache)
         self.keys = keys
@@ -55,9 +55,7 @@ class Function:
         self.is_checked = False
         self.quick_calls = 0
         self._identity = identity
-        self._cells = cells
-        self._changes: dict[int, str] = {}
-        """A digest of the new value of each captured variable that has been reassigned."""
+        self.captures = captures
         self._may_be_first = identity.rule is Rule.FIRST_HAS_NO_SUFFIX
         self._subjects: set[str] = set()
         self._has_own_type = coding.encoding != cache._value_encoding
@@ -78,8 +76,8 @@ class Function:
 
     # ── keys ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def key(self, args: tuple[Any, ...], kwargs: Mapping[str, Any], may_ask: bool = True) -> str:
-        """Raise ``NeedsRecord`` in the place of asking the store, unless ``may_ask``."""
+    def key(self, args: tuple[Any, ...], kwargs: Mapping[str, Any], captured: str, may_ask: bool = True) -> str:
+        """Return a call's key, given its ``captured_suffix``. Raise ``NeedsRecord`` unless it may ask the store."""
         identity = self._identity
         is_first = self._may_be_first and (
             self.home.records.known.get(identity.record) == identity.text  # this saves each hit a call
@@ -87,23 +85,14 @@ class Function:
         )
         shows: Shows = self._shows if may_ask else partial(self._shows, may_ask=False)
         suffix = "" if is_first else identity.suffix
-        key = self.keys.of(args, kwargs, shows, suffix + self._reassigned() if self._cells else suffix)
+        key = self.keys.of(args, kwargs, shows, suffix + captured)
         if self.keys.doubt:
             self.warn("arguments", self.keys.doubt)
         return key
 
-    def _reassigned(self) -> str:
-        """Return a suffix for the captured variables that have changed since the function was decorated."""
-        for position, (cell, original) in enumerate(self._cells):
-            try:
-                value = cell.cell_contents
-            except ValueError:  # it still isn't assigned
-                continue
-            if value is not original:
-                # as at decoration, later changes inside the value, such as to a list of calls, aren't followed
-                self._changes[position] = self._text_of_captured(value)
-                self._cells[position] = cell, value
-        return f"+{digest(repr(sorted(self._changes.items())))[:24]}" if self._changes else ""
+    def captured_suffix(self) -> str:
+        """Return a suffix for the captured data that has changed since the function was decorated."""
+        return self.captures.suffix(self._text_of_captured)
 
     def _text_of_captured(self, value: object) -> str:
         traits = Traits(lambda: value, cache=self.cache)
@@ -114,13 +103,13 @@ class Function:
     def cache_key(self, /, *args: Any, **kwargs: Any) -> str:
         """Return the key of a call."""
         try:
-            return self.keys.for_deleting(self.key(args, kwargs))
+            return self.keys.for_deleting(self.key(args, kwargs, self.captured_suffix()))
         except errors.Error:
             if self.backend.holds_connection:
                 raise
         # the store is closed or away, so assume that the names have had no other meaning
         has_suffix = not self._may_be_first
-        suffix = (self._identity.suffix if has_suffix else "") + self._reassigned()
+        suffix = (self._identity.suffix if has_suffix else "") + self.captured_suffix()
         return self.keys.for_deleting(self.keys.of(args, kwargs, None, suffix))
 
     def register(self) -> None:

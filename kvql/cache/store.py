@@ -10,6 +10,7 @@ from datetime import timedelta
 from typing import Any, Literal, Self, TypeVar, Unpack, cast, overload
 
 from kvql import errors
+from kvql.cache.captures import Captures
 from kvql.cache.claims import Claims
 from kvql.cache.function import Function
 from kvql.cache.keys import SPELLING, CallKeys, SpeltKey
@@ -239,9 +240,10 @@ class Cache(Store[V, K]):
         identifies the call. The decorated function's ``cache_key`` method returns the key for a call.
 
         **The function** is identified by its module or script, its name, its code, and the plain data that it has
-        captured. Globals and their code aren't included, nor are later changes inside a captured list or dict. If the
-        function is bound to another kind of object, or has captured one, you must pass a ``key`` function that covers
-        that object (``TypeError``). You get a warning if captured data differs from the previous run of the same code.
+        captured. Each call checks whether other code has changed that data, which takes longer if there is a lot of it.
+        Globals and their code aren't included. If the function is bound to another kind of object, or has captured one,
+        you must pass a ``key`` function that covers that object (``TypeError``). You get a warning if captured data
+        differs from the previous run of the same code.
 
         Pass ``name`` to start the keys with a fixed name, so that another application can remove results with
         ``delete``. The code and the captured data still count, except for the current time in a decorator.
@@ -289,7 +291,7 @@ class Cache(Store[V, K]):
                 refuse_unknown_objects(traits.unknown, name or traits.plain_name)
             identity = named(name, traits, coding, key) if name else self._names.identify(function, traits, coding, key)
             keys = CallKeys(function, identity.name, ignored, key, identity.version)
-            return wrap(function, Function(self, identity, keys, coding, period, wait_s, traits.cells))
+            return wrap(function, Function(self, identity, keys, coding, period, wait_s, Captures(traits.variables())))
 
         return decorate
 

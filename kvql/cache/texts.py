@@ -89,6 +89,13 @@ def text_of(value: Any, shows: Shows = None, with_models: bool = False) -> str:
     return f"{name}({parts})"
 
 
+def exact_text(value: object, *, with_models: bool = False) -> str | None:
+    try:
+        return text_of(value, lambda _: True, with_models)
+    except (NoText, RuntimeError, AttributeError):  # it contains itself, another thread changes it, or it is half made
+        return None
+
+
 def listed(values: Iterable[Any], shows: Shows = None, with_models: bool = False) -> str:
     texts = []
     for value in values:  # each hit comes here, and ``map`` calls a function of Python more slowly

@@ -20,9 +20,9 @@ from datetime import datetime
 from types import CellType, CodeType, FunctionType
 from typing import Any, Final
 
-from kvql.cache.texts import NoText, Shape, digest, text_of
+from kvql.cache.captures import Use, use_of
+from kvql.cache.texts import NoText, Shape, digest, exact_text, text_of
 from kvql.cache.wrappers import LRU_CACHE, is_memoized
-from kvql.mapping.values import MISSING
 
 _SCRIPTS: Final = ("__main__", "__mp_main__")
 _WITHOUT_DATA: Final = frozenset({"_thread", "threading", "asyncio.locks", "logging"})
@@ -47,8 +47,8 @@ class Traits:
         self.unknown: list[object] = []
         """Those of them that the identity does not cover."""
         self.unassigned: list[CellType] = []
-        self.cells: list[tuple[CellType, object]] = []
-        """The captured variables that other code can reassign, each with its present value or ``MISSING``."""
+        self._uses: list[tuple[CellType, object, Use]] = []
+        """The captured variables and bound objects, each with its value, or with its cell if the value is constant."""
         self.builtins: list[str] = []
         """The names of the callables that have no code in Python."""
         self._texts: list[str] = []
@@ -80,6 +80,13 @@ class Traits:
         values = [value for one in self.unknown for value in list(getattr(one, "__dict__", {}).values())]
         return [exact_text(value) for value in values if isinstance(value, Hashable) and not _has_current_time(value)]
 
+    def variables(self) -> list[tuple[CellType, Use]]:
+        """Return what the function has captured or is bound to, and how it and its helpers use each of these."""
+        uses: dict[int, Use] = {}
+        for _, identity, use in self._uses:
+            uses[id(identity)] = uses.get(id(identity), Use.NONE) | use
+        return [(cell, uses[id(identity)]) for cell, identity, _ in self._uses]
+
     def matches(self, other: Traits) -> bool:
         return self._bodies == other._bodies and list(map(id, self.objects)) == list(map(id, other.objects))
 
@@ -91,10 +98,12 @@ class Traits:
         owner = getattr(function, "__self__", None)
         if owner is not None and not inspect.ismodule(owner):
             self._add_value(owner)
+            self._follow_owner(owner, getattr(function, "__func__", None))
         function = getattr(function, "__func__", function)
         if not isinstance(function, FunctionType):
             if not (inspect.isroutine(function) or inspect.isclass(function) or type(function) is LRU_CACHE):
                 self._add_data(function)
+                self._follow_owner(function, type(function).__call__)
             self.builtins.append(_plain_name(function))
             function = inspect.unwrap(function)
         if isinstance(function, FunctionType) and function not in self._seen:
@@ -103,6 +112,12 @@ class Traits:
                 self._add_memoized(function)
             elif str(function.__globals__.get("__name__")).partition(".")[0] != "kvql":  # a release changes no identity
                 self._add_function(function)
+
+    def _follow_owner(self, owner: object, method: object) -> None:
+        use = Use.READS
+        if isinstance(method, FunctionType) and method.__code__.co_argcount:
+            use = use_of(method.__code__, method.__code__.co_varnames[0], owner)
+        self._uses.append((CellType(owner), owner, use))
 
     def _add_memoized(self, wrapper: FunctionType) -> None:
         """Add the texts that 0.6.0 found in its own wrapper, because the keys of stored results depend on them."""
@@ -131,6 +146,8 @@ class Traits:
                 self._add_value(default)
             elif function is not self._bound:
                 self.codes.append(exact)
+                if not isinstance(default, Hashable):
+                    self._uses.append((CellType(default), default, Use.READS | Use.WRITES))
 
     def _add_closure(self, function: FunctionType) -> None:
         code = function.__code__
@@ -143,15 +160,16 @@ class Traits:
                 if variable != code.co_name:
                     self.objects.append(cell)
                     self.unassigned.append(cell)
-                    self.cells.append((cell, MISSING))
+                    self._uses.append((cell, cell, use_of(code, variable, [])))
                 continue
             if hasattr(function, "__wrapped__") and _has_current_time(value):
                 self._add_clock(value)
+            elif variable != code.co_name:
+                self._uses.append((cell, cell if isinstance(value, Hashable) else value, use_of(code, variable, value)))
             if variable in assigned:
                 self.objects.append(cell)
                 self._add_data(value)
             elif variable != code.co_name:
-                self.cells.append((cell, value))
                 self._add_value(value)
             elif not is_memoized(value):  # otherwise it is the last round of a loop that defines this function
                 self._add_data(value)
@@ -187,6 +205,7 @@ class Traits:
             self.data += value.keywords
             for part in (value.func, *value.args, *value.keywords.values()):
                 self._add_data(part)
+                self._uses.append((CellType(part), part, Use.READS | Use.WRITES))
         elif inspect.isroutine(value):
             count = len(self._texts)
             lambda_code = self.lambda_code
@@ -220,13 +239,6 @@ def _has_current_time(value: object) -> bool:
         if type(item) is float and round(item, 3) != item and any(abs(item - now) < _RECENT_S for now in clocks):
             return True
     return False
-
-
-def exact_text(value: object, *, with_models: bool = False) -> str | None:
-    try:
-        return text_of(value, lambda _: True, with_models)
-    except (NoText, RuntimeError, AttributeError):  # it contains itself, another thread changes it, or it is half made
-        return None
 
 
 def _collect(shapes: list[Shape], shape: Shape) -> bool:
