@@ -37,8 +37,8 @@ class Cursor:
 
     # with slots, assigning to a misspelt attribute raises AttributeError
     __slots__ = (
-        "__weakref__", "_before", "_changes", "_closed", "_count", "_index", "_result", "_rows", "_statement",
-        "_stream", "_warned", "arraysize", "connection", "row_factory",
+        "__weakref__", "_before", "_changes", "_closed", "_count", "_index", "_last_id", "_result", "_rows",
+        "_statement", "_stream", "_warned", "arraysize", "connection", "row_factory",
     )  # fmt: skip
 
     def __init__(self, connection: Connection) -> None:
@@ -60,6 +60,8 @@ class Cursor:
         self._count = -1
         self._changes: Changes = ()
         self._closed = False
+        self._last_id: int | None = None
+        """Keeps ``lastrowid`` after the cursor is closed."""
 
     def __repr__(self) -> str:
         facts = ["closed"] if self._closed else []
@@ -120,7 +122,7 @@ class Cursor:
 
         It is None after other statements, after ``executemany``, and if the INSERT wrote no row.
         """
-        return None if self._result is None else self._result.last_id
+        return self._last_id if self._result is None else self._result.last_id
 
     @property
     def rownumber(self) -> int | None:
@@ -428,7 +430,10 @@ class Cursor:
     def close(self) -> None:
         """Close the cursor. The server stops sending the rows of an unfinished result. A second call does nothing."""
         if not self._closed:
+            count = self.rowcount
+            self._last_id = self.lastrowid
             self._begin()
+            self._count = count
             self._closed = True
 
     def _check_open(self) -> None:

@@ -34,10 +34,6 @@ _OPTIONS: Final[dict[str, Callable[[Any], Any]]] = {"insecure": util.asbool, "re
 
 
 class _Execution(default.DefaultExecutionContext):
-    def post_exec(self) -> None:
-        if self.isinsert and self._rowcount is None:  # pandas asks after the cursor is closed
-            self._rowcount = self.cursor.rowcount
-
     def fire_sequence(self, seq: Any, type_: Any) -> Any:
         name = string_literal(self.identifier_preparer.format_sequence(seq))
         return self._execute_scalar(f"SELECT nextval({name})", type_)

@@ -87,6 +87,8 @@ class _Json(types.JSON):
             return bind_plain(value)
 
         def bind_plain(value: Any) -> Any:
+            if type(value) is float:  # JSON numbers are decimals
+                return Decimal(repr(value))
             # a field of the type JSON would read a str as JSON text, and store another value
             return None if value is self.NULL else json.dumps(value) if isinstance(value, str) else value
 
@@ -94,8 +96,13 @@ class _Json(types.JSON):
 
     def result_processor(self, dialect: Any, coltype: Any) -> Any:
         if (deserialize := dialect._json_deserializer) is None:
-            return None
+            return _json_number
         return _unless_null(lambda value: deserialize(Json.dump([value]).text[1:-1]))
+
+
+def _json_number(value: Any) -> Any:
+    """Return a number in the form that it would have inside a document, such as a float for 0.1."""
+    return Json.dump([value]).to_python()[0] if type(value) is Decimal and value.is_finite() else value
 
 
 class _JsonPath(types.JSON.JSONPathType):

@@ -177,3 +177,18 @@ def test_schema_translate_map_applies_to_generated_ids(connect, schema):
         table.create(con)
         assert con.execute(table.insert()).inserted_primary_key == (1,)
         assert sa.inspect(con).has_table("orders", schema)
+
+
+def test_numbers_come_back_as_they_were_stored(connect):
+    table = indexed_items()
+    with connect() as con:
+        table.create(con)
+        con.execute(table.insert(), [{"data": {"n": 10**20, "price": 0.1}}, {"data": 0.1}])
+        query = sa.select(table.c.data["n"].as_integer(), table.c.data["price"], table.c.data).order_by(table.c.id)
+        assert con.execute(query).all() == [(10**20, 0.1, {"n": 10**20, "price": 0.1}), (None, None, 0.1)]
+
+
+def test_a_result_keeps_its_id_and_count_after_its_cursor_is_closed(connect):
+    with connect() as con:
+        result = con.execute(sa.text("INSERT INTO items (data) VALUES (NULL)"))
+        assert (result.lastrowid, result.rowcount) == (1, 1)

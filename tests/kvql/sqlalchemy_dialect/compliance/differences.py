@@ -2,7 +2,6 @@
 
 UNSUPPORTED = {
     "Every name is quoted": ["standard_cursor_sql"],
-    "``lastrowid``": ["dbapi_lastrowid"],
     "``FETCH ... PERCENT``": ["fetch_percent"],
     "virtual generated columns": ["computed_columns_virtual"],
     "tables without columns": ["reflect_tables_no_columns"],
@@ -43,7 +42,6 @@ EXPECTED_FAILURES = {
     "An inspector doesn't cache the answer that a table or schema is missing": (
         r"test_(has_table|schema)_cache|test_has_index\[inspector"
     ),
-    "comes back as a ``Decimal``": r"JSONTest::test_single_element_round_trip\[-?\d+\.",
     "``None`` and ``JSON.NULL`` are stored as SQL NULL": (
         r"JSONTest::test_(eval_none_flag_orm|round_trip_(json_null|none)_as_(json|sql)_null)"
         r"|JSONTest::test_single_element_round_trip\[None"
