@@ -42,6 +42,11 @@ _CLASS_SHAPES: Final = (shapes.DataclassType, shapes.StructType, shapes.TypedDic
 _SQL_BYTES: Final = re.compile(r"x'([0-9a-f]*)'")
 
 
+def dump_field(value: Any) -> Any:
+    """Return the plain form of a field's value, whichever library its class uses."""
+    return msgspec.to_builtins(value, builtin_types=_KEPT + _BINARY, enc_hook=_dump_other)
+
+
 def library_for(kind: Any) -> Msgspec | Pydantic:
     is_type = isinstance(kind, type) or get_origin(kind) is not None or type(kind).__module__.startswith("typing")
     if not is_type:

@@ -457,18 +457,13 @@ class Pairs(ABC, OfTypes[V, K]):
             return default
         try:
             return self._value_for(text, rows[0][1], Holder.LIST)
-        except (
-            errors.ResultWarning
-        ) as e:  # a filter has turned it into an exception, so the caller doesn't get the item
+        except Exception as e:  # the decoder has failed, or a filter has turned a warning into an exception
             self._rows("PUSH ? ?", [text, rows[0][1]])
-            e.add_note("the item was moved to the end of its list")
-            raise
-        except errors.DataError as e:
-            if self._value_encoding:
-                self._rows("PUSH ? ?", [text, rows[0][1]])
-                e.hint = (
-                    "the item was moved to the end of its list; to pull it, open the store without type= or pickle="
-                )
+            moved = "the item was moved to the end of its list"
+            if isinstance(e, errors.DataError) and self._value_encoding:
+                e.hint = f"{moved}; to pull it, open the store without type= or pickle="
+            else:
+                e.add_note(moved)
             raise
 
     # ── many pairs ────────────────────────────────────────────────────────────────────────────────────────────────
@@ -519,6 +514,9 @@ class Pairs(ABC, OfTypes[V, K]):
         ``"total DESC, name"``. Ties are sorted by key. Like the condition, it is SQL, so never build it from untrusted
         input. With ``order_by``, all results are read into memory at once, from one snapshot.
 
+        With ``type``, a field that a document lacks has its class's default, unless that is computed for each object.
+        To find such documents, use ``IS MISSING``.
+
         SQL can't see the fields of a pickled value, or of one that ``encoder`` has turned into a string, so a condition
         on such fields raises an error.
         """
@@ -529,14 +527,17 @@ class Pairs(ABC, OfTypes[V, K]):
         check_limit(limit)
         if self._value_encoding not in ("", PICKLE):
             parameters = load("kvql.mapping.typed").as_in_fields(parameters)
+        if isinstance(order_by, str):
+            check_order(order_by)
+        elif order_by is not None:
+            raise TypeError(f'order_by must be str, such as "total DESC", not {type(order_by).__name__}')
+        if (converter := self._kvql_coding_for(None).converter) is not None:
+            condition, order_by = converter.with_defaults(condition, order_by, parameters)
         where = f"({condition}\n)"  # the condition may end with a comment
         if order_by is None:
             rows = self._scan(self.__pair_columns, where, parameters, limit)
-        elif isinstance(order_by, str):
-            check_order(order_by)
-            rows = self.__sorted(where, parameters, order_by, limit)
         else:
-            raise TypeError(f'order_by must be str, such as "total DESC", not {type(order_by).__name__}')
+            rows = self.__sorted(where, parameters, order_by, limit)
         is_pickled = self._value_encoding == PICKLE
         if is_pickled or (self._encode is not unchanged and not self._value_encoding):
             from kvql.mapping.encoded_values import reads_contents, unreadable
@@ -629,7 +630,7 @@ class Pairs(ABC, OfTypes[V, K]):
                 later += f" AND key.created_at <= {name}"
 
     def __fetch_found(self, connection: Connection, statement: str, parameters: Given, is_sorted: bool) -> list[Row]:
-        """Run a query of ``find``. Refuse it if it needs a field that only the class has, with its default."""
+        """Run a query of ``find``. Refuse it if it needs a field that only has a default computed by the class."""
         kind = _JsonCursor if self._value_encoding else _StoredCursor
         cursor = kind(connection).execute(statement, parameters)
         cursor.row_factory = None

@@ -25,7 +25,7 @@ from kvql.mapping.defaults import dump_with_defaults
 from kvql.mapping.drift.monitor import DriftMonitor
 from kvql.mapping.drift.sources import Sources
 from kvql.mapping.layouts import Record, parts_of
-from kvql.mapping.libraries import MISFITS, Msgspec, Pydantic, library_for, reason_of
+from kvql.mapping.libraries import MISFITS, Msgspec, Pydantic, dump_field, library_for, reason_of
 from kvql.mapping.table_rows import TableRows, is_stored_as_row
 from kvql.values import Json, display, from_python
 from kvql.values.scalars import plain_scalar
@@ -75,6 +75,15 @@ class Converter:
         last = name.rpartition(".")[2]
         fields = [record.fields[last] for record in records if last in record.fields]
         return any(not field.is_required and field.default is not None for field in fields)
+
+    def with_defaults(self, condition: str, order: str | None, parameters: Any) -> tuple[str, str | None]:
+        """Rewrite the SQL of ``find``, so that a field that a document lacks has its default."""
+        if self._rows is not None:  # a row has all its columns
+            return condition, order
+        from kvql.mapping.default_search import DefaultSearch
+
+        search = DefaultSearch(self._library.layout, lambda value: _document(dump_field(value), "$"))
+        return search.condition(condition, parameters), order and search.order(order)
 
     def encode(self, value: Any, key: str = "") -> Any:
         """Return the parameter that stores ``value`` under ``key``.

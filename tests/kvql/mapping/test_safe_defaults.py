@@ -93,10 +93,11 @@ def test_saving_an_object_back_drops_no_field(store, kind):
     assert ("phone" in store["u0"], store["u1"]["phone"]) == (False, "555")
 
 
-def test_find_refuses_a_field_that_only_the_class_has(store):
-    store["ann"] = {"name": "Ann"}
-    with pytest.raises(kvql.ProgrammingError, match="default of plan"):
-        list(store.open("main", type=User).find("plan = 'free'"))
+def test_pull_keeps_an_item_that_the_decoder_rejects(store):
+    store.push("list", "many")
+    with pytest.raises(ValueError, match="many"):
+        store.open("main", decoder=int).pull("list")
+    assert store.pull("list") == "many"
 
 
 @pytest.mark.parametrize("setting", ["plain", "transaction", "frozen time"])
