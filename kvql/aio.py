@@ -13,6 +13,7 @@ tasks.
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from types import TracebackType
@@ -68,6 +69,8 @@ Result = Cursor
 """The result of ``await con.execute(…)``. It is a cursor, from which the caller fetches the rows."""
 T = TypeVar("T")
 Opened = TypeVar("Opened", bound="Connection | Store[Any]")
+_SEQUENCE_WORDS = re.compile("currval|lastval", re.IGNORECASE)
+"""Saves other statements the search through their syntax trees."""
 
 
 class Connection(AsyncConnection):
@@ -77,8 +80,8 @@ class Connection(AsyncConnection):
     instead. A script can still contain USE and BEGIN … COMMIT, which then affect only that script. Unlike in the
     blocking API, ``executemany`` returns the number of pairs changed.
 
-    Each statement borrows a session, as if from a pool. This means that ``currval`` and ``lastval`` may return another
-    task's value, or raise an error (55000). Use RETURNING instead, or call them inside a transaction.
+    Each statement borrows a session, as if from a pool. ``currval`` and ``lastval`` could return another task's value,
+    so they are rejected too. Use RETURNING instead, or call them inside a transaction.
 
     If you cancel a task, the server stops its statement, unless the statement has already committed. A cancelled POP or
     ``pull`` that has already removed an item puts it back in its old position, or at the end of the list if the
@@ -126,6 +129,8 @@ class Connection(AsyncConnection):
             return await super()._run(statement, parameters, timeout, key)
         if BLOCKS.get():
             self._check_covered(statement)
+        if type(statement) is not str or _SEQUENCE_WORDS.search(statement):
+            _refuse_session_values(self._client.read(statement)[0])
         if self._client.is_ready and type(statement) is str and timeout is None and key is None:
             done = self._client.repeat(statement, parameters)
             if done is not None:
@@ -299,6 +304,19 @@ def _refused(statement: ast.Statement, source: str | None) -> Error:
         span=statement.span,
         source=source,
     )
+
+
+def _refuse_session_values(statement: ast.Statement) -> None:
+    """Refuse ``currval`` and ``lastval`` if they would read what another task has left in the session."""
+    if not isinstance(statement, ast.Select | ast.RowWrite):
+        return
+    names = {call.name for call in statement.find_all(ast.Call)}
+    if "nextval" not in names and (used := names & {"currval", "lastval"}):
+        raise errors.error(
+            errors.NOT_SUPPORTED,
+            f"{min(used)}() cannot be used on a shared connection, because it could return another task's value",
+            hint="use RETURNING, or run both statements on tx inside async with con.transaction() as tx",
+        )
 
 
 class _Opening(Generic[Opened]):

@@ -78,10 +78,10 @@ class Connection:
     _guarded: Places = frozenset()
     """See ``open_blocks`` for these two."""
     _exclusive_block: OpenBlock | None = None
-    """The open block, if the writes of other tasks and threads must stay out of it."""
+    """The innermost open block, if the writes of other tasks and threads must stay out of it."""
     _is_blocking: ClassVar[bool] = True
     _has_met_generator = False
-    """Whether a generator in a loop has ever entered a block, so that each write has to be checked."""
+    """Whether a generator that the program iterates over has entered a block, so that writes need a check."""
     _undoings: list[Callable[[], None]] | None = None
     """Inside a block of ``transaction``: the functions that it calls if it rolls back."""
 
@@ -324,15 +324,20 @@ class Connection:
         """Refuse a write that doesn't belong in an open block. Without ``statement``, the caller is about to write."""
         try:
             self._check_own_block()
+        except Error:
+            parsed = None if statement is None else self._client.read(statement)[0]
+            if parsed is None or is_write(parsed) or isinstance(parsed, SESSION):  # a COMMIT would split the block
+                raise
+        try:
             check_write(self._guarded, [self])
         except Error:
             if statement is None or is_write(self._client.read(statement)[0]):
                 raise
 
-    def _note_block(self, block: OpenBlock, *, is_outermost: bool) -> None:
+    def _note_block(self, block: OpenBlock) -> None:
         """Prepare the checks for a new block. A dict's connection is guarded, and the dict keeps its tasks apart."""
         self._has_met_generator |= block.generator is not None
-        if is_outermost and self._is_blocking and self._autocommit and not (self._guarded or block.is_lent):
+        if self._is_blocking and not (self._guarded or block.is_lent):
             self._exclusive_block = block
 
     def _check_own_block(self) -> None:
@@ -536,9 +541,9 @@ class Connection:
         wait up to 20 seconds for the write lock first, which avoids conflicts.
 
         Inside the block, a write through a dict on the same store raises an error (25001), unless the connection was
-        borrowed from that dict. Caches aren't affected. With autocommit, you get the same error for a write from a task
-        or thread that hasn't inherited the block's context. If a generator yields inside the block, the loop over that
-        generator can't write either, because leaving the loop early would roll its writes back.
+        borrowed from that dict. Caches aren't affected. You get the same error for a write, a commit or a rollback from
+        a task or thread that hasn't inherited the block's context. If a generator yields inside the block, the code
+        that iterates over it can't write either, because abandoning the generator would roll those writes back.
         """
         self._check_open()
         return Attempts(self._begin, retries=retries, read_only=read_only)

@@ -53,6 +53,7 @@ class Attempts(Generic[C]):
         self._takes_turn = retries > 0 and not read_only
         """A ``with`` block can't be repeated, so in embedded mode it avoids conflicts by taking the write lock."""
         self._open_block: OpenBlock | None = None
+        self._outer_block: OpenBlock | None = None
         self._connection: C | None = None
         self._savepoint: ast.Name | None = None
         self._outer_undoings: list[Callable[[], None]] | None = None
@@ -93,8 +94,9 @@ class Attempts(Generic[C]):
             self._outer_undoings = None if self._savepoint is None else self._connection._undoings
             self._connection._undoings = []
             if not self._statement.read_only:
-                self._open_block = OpenBlock(self._connection)
-                self._connection._note_block(self._open_block, is_outermost=self._savepoint is None)
+                self._open_block = OpenBlock(self._connection, self)
+                self._outer_block = self._connection._exclusive_block
+                self._connection._note_block(self._open_block)
         except BaseException:
             self._abandon()
             raise
@@ -102,16 +104,19 @@ class Attempts(Generic[C]):
 
     def _abandon(self) -> None:
         """Roll back after the exception of a signal handler. Otherwise later statements would join the transaction."""
-        if self._open_block is not None:
-            self._open_block.connection = self._open_block.generator = None
+        self._end_open_block()
         if self._connection is not None:
             with contextlib.suppress(Error):
                 self._end(False)
 
+    def _end_open_block(self) -> None:
+        if self._open_block is not None and (connection := self._open_block.connection) is not None:
+            self._open_block.end()
+            vars(connection)["_exclusive_block"] = self._outer_block
+
     def __exit__(self, kind: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None) -> None:
         try:
-            if self._open_block is not None:
-                self._open_block.connection = self._open_block.generator = None
+            self._end_open_block()
             self._end_and_report(kind is None)
         except Error as failure:
             self._suggest_retries(failure)

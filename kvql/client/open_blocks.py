@@ -8,13 +8,14 @@ writer names the places that it is *guarded* in. A dict names them all. A cache 
 independent of the transactions on other data.
 
 A write is also refused if it would join a block by accident: one that a generator has left open at a ``yield``.
-Leaving the loop over that generator would roll the write back without an error.
+Abandoning that generator would roll the write back without an error.
 """
 
 from __future__ import annotations
 
 import os
 import sys
+import weakref
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -27,32 +28,52 @@ from kvql import errors
 Places = frozenset[object]
 _GENERATOR, _ASYNC_GENERATOR = 0x20, 0x200
 """Flags of code objects. They are also in ``inspect``, which is slow to import."""
+_ENTERING: Final = ("__enter__", "__aenter__", "enter_context", "enter_async_context")
+_OWN_CONNECTION: Final = (
+    "write through the block's own connection or dict, and in its own thread; open further dicts "
+    "with store.open(namespace), and use kvql.aio.open instead of asyncio.to_thread"
+)
+_OWN_TRANSACTION: Final = (
+    "start the block with `async with con.transaction() as tx`, and run its reads and writes on tx, "
+    "as in `await tx.execute(...)`"
+)
 
 
 class OpenBlock:
     """A block that may write. It surrounds the code that has entered it, and the code that inherits its context."""
 
-    def __init__(self, connection: Any) -> None:
+    def __init__(self, connection: Any, manager: object) -> None:
         self.connection = connection
         """None after the block has ended."""
+        self._manager: object = weakref.ref(manager, self.end)  # once it is freed, nobody can leave the block
         self.process_id = os.getpid()
         self.is_lent = False
-        """Whether a generator has entered the block, as in a fixture, which may pass it on to any task or thread."""
+        """Whether a framework has entered the block through a generator, such as a test fixture or a dependency.
+        The framework may then pass it on to any task or thread."""
         self.generator: FrameType | None = None
-        """The generator that has entered the block, if a ``for`` loop is driving it."""
-        frame = sys._getframe(1)
+        """The generator that has entered the block, if the program iterates over it."""
+        self._find_generator(sys._getframe(1))
+        # ended blocks are removed here, because a block can end in another context
+        BLOCKS.set((*[block for block in BLOCKS.get() if block.connection and not block.connection.closed], self))
+
+    def _find_generator(self, frame: FrameType) -> None:
+        """Walk up through the generators and context managers that are entering the block."""
+        has_generator = False
         while (caller := frame.f_back) is not None:
             if frame.f_code.co_flags & (_GENERATOR | _ASYNC_GENERATOR):
-                self.is_lent = True
-                recent = _recent_opcodes(caller)
-                if recent[-1] == opmap["FOR_ITER"] or recent[0] == opmap["GET_ANEXT"]:
+                has_generator = True
+                if _iterates(caller):
                     self.generator = frame
-                    break
-            elif frame.f_code.co_name not in ("__enter__", "__aenter__"):
+                    return
+            elif frame.f_code.co_name not in _ENTERING:
                 break
             frame = caller
-        # ended blocks are removed here, because a block can end in another context
-        BLOCKS.set((*[block for block in BLOCKS.get() if block.connection is not None], self))
+        self.is_lent = has_generator and _is_framework(frame)
+
+    def end(self, _: object = None) -> None:
+        self.connection = None
+        self.generator = None
+        self._manager = None
 
     @property
     def has_yielded(self) -> bool:
@@ -62,8 +83,24 @@ class OpenBlock:
         return not (frame.f_code.co_flags & _ASYNC_GENERATOR and opmap["SEND"] in _recent_opcodes(frame))
 
 
+def _iterates(caller: FrameType) -> bool:
+    """Return whether the caller of a generator wants its items, as opposed to using it as a context manager."""
+    recent = _recent_opcodes(caller)
+    if recent[-1] == opmap["FOR_ITER"] or recent[0] == opmap["GET_ANEXT"]:
+        return True
+    code = caller.f_code
+    return not (code.co_flags & (_GENERATOR | _ASYNC_GENERATOR) or code.co_name in _ENTERING or _is_framework(caller))
+
+
+def _is_framework(frame: FrameType) -> bool:
+    """Return whether a frame belongs to an installed library. ``contextlib`` only acts for the program."""
+    package = str(frame.f_globals.get("__name__")).partition(".")[0]
+    is_installed = package in sys.stdlib_module_names or "-packages" in frame.f_code.co_filename
+    return is_installed and package != "contextlib"
+
+
 def _recent_opcodes(frame: FrameType) -> bytes:
-    """Return the frame's current opcode and the two before it. Only these can tell a loop from a call of ``next``."""
+    """Return the frame's current opcode and the two before it."""
     return frame.f_code.co_code[: frame.f_lasti + 1 : 2].replace(b"\0", b"")[-3:]  # zeros are inline caches
 
 
@@ -86,7 +123,7 @@ def check_write(guarded: Places, connections: Iterable[object]) -> None:
 
     A block on one of ``connections`` only refuses the write if its generator has yielded.
     """
-    surrounding = [(block, connection) for block in BLOCKS.get() if (connection := block.connection) is not None]
+    surrounding = [(block, one) for block in BLOCKS.get() if (one := block.connection) and not one.closed]
     if not surrounding:
         BLOCKS.set(())
     for block, connection in surrounding:
@@ -98,13 +135,13 @@ def check_write(guarded: Places, connections: Iterable[object]) -> None:
                 raise errors.error(
                     errors.ACTIVE_TRANSACTION,
                     "cannot write here, because a generator has yielded inside a transaction() block, "
-                    "and leaving its loop early would roll this write back",
-                    hint="put the transaction() block around the loop, or yield after the block has ended",
+                    "and abandoning the generator would roll this write back",
+                    hint="put the transaction() block around the loop, or yield after the block has ended; "
+                    "to use the generator in a with statement, decorate it with contextlib.contextmanager",
                 )
         elif not guarded.isdisjoint(connection._places):
             raise errors.error(
                 errors.ACTIVE_TRANSACTION,
                 "cannot write here, because the surrounding transaction() block could not roll this write back",
-                hint="write through the block's own connection or dict, and in its own thread; open further dicts "
-                "with store.open(namespace), and use kvql.aio.open instead of asyncio.to_thread",
+                hint=_OWN_CONNECTION if connection._is_blocking or connection._guarded else _OWN_TRANSACTION,
             )

@@ -21,6 +21,7 @@ from typing import Any, Final, NoReturn, TypeVar
 
 from kvql import ast, errors
 from kvql.language.full_names import BesideWith
+from kvql.language.names import RESERVED
 from kvql.node import Node, changed, found
 from kvql.printer import unparse
 from kvql.syntax import filter_names, filter_writes
@@ -155,6 +156,8 @@ class _Filterer(Replacer):
         if not isinstance(condition, ast.Expression | None):
             message = f"the function must return an expression or None, not {type(condition).__name__}"
             raise TypeError(f"{message}; use kvql.parse_expression(text)")
+        if condition is not None and table.alias is not None and table.alias.text.lower() in RESERVED:
+            _refuse(f'a table with the alias "{table.alias.text}"', "choose an alias other than key or value")
         if (positions := _positional_parameters(condition)) and positions & _positional_parameters(self._tree):
             hint = "use named parameters, such as :tenant, or put the value into the condition with ast.Literal"
             _refuse("this statement, because the statement and the condition both use ? parameters", hint)

@@ -9,6 +9,7 @@ import pytest
 
 import kvql
 import kvql.aio
+from kvql.client.open_blocks import BLOCKS
 
 WRITES = {
     "execute": lambda con: con.execute("UPSERT other 1"),
@@ -146,3 +147,83 @@ def test_a_numpy_value_in_a_document_comes_back_equal_or_is_refused(store):
         store["a"] = {"day": numpy.datetime64("2020-01-01")}
     store["a"] = [numpy.int64(3), numpy.float32(0.5)]
     assert store == {"a": [3, 0.5]}
+
+
+def test_the_caller_of_next_cannot_write_in_the_block_of_a_generator(store):
+    steps = yield_in_block(store)
+    next(steps)
+    with pytest.raises(kvql.Error, match="generator has yielded"):
+        store["other"] = 1
+    steps.close()
+    store["other"] = 2
+    assert store == {"other": 2}
+
+
+@pytest.fixture
+def con_in_block(con):
+    with con.transaction():
+        yield con
+
+
+def test_a_fixture_can_lend_its_block(con_in_block):
+    con_in_block.execute("PUT a 1")
+    in_thread(con_in_block.execute, "PUT b 2")
+    assert con_in_block.execute("COUNT").fetchone() == (2,)
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+@pytest.mark.parametrize("has_written", [True, False])
+@pytest.mark.parametrize("block", [kvql.Connection.transaction, contextmanager(yield_in_block)])
+def test_every_kind_of_block_keeps_other_threads_out(block, has_written, autocommit):
+    with kvql.connect(":memory:", autocommit=autocommit) as con:
+        if has_written:
+            con.execute("PUT earlier 1")
+        with block(con):
+            con.execute("PUT own 1")
+            for step in (WRITES["execute"], kvql.Connection.commit, kvql.Connection.rollback):
+                with pytest.raises(kvql.Error, match="another task or thread"):
+                    in_thread(step, con)
+        in_thread(WRITES["execute"], con)
+        assert (con.get("own"), con.get("other")) == (1, 1)
+
+
+async def test_a_write_stays_out_of_the_savepoint_of_a_child_task(con):
+    async def child():
+        with con.transaction():
+            await asyncio.sleep(0)
+
+    with con.transaction():
+        task = asyncio.create_task(child())
+        await asyncio.sleep(0)
+        with pytest.raises(kvql.Error, match="another task or thread"):
+            con.execute("PUT a 1")
+        await task
+        con.execute("PUT a 2")
+    assert con.get("a") == 2
+
+
+@pytest.mark.parametrize("is_closed", [True, False])
+def test_an_abandoned_block_is_forgotten(tmp_path, is_closed):
+    with kvql.open(tmp_path) as store, kvql.connect(tmp_path) as con:
+        block = con.transaction()
+        block.__enter__()
+        if is_closed:
+            con.close()
+        else:
+            del block
+        store["a"] = 1
+        assert not BLOCKS.get()
+
+
+async def test_the_hints_of_a_shared_connection_name_the_transaction():
+    async with kvql.aio.connect(":memory:") as con:
+        await con.execute("CREATE SEQUENCE ids")
+        with pytest.raises(kvql.Error, match=r"con.transaction\(\) as tx"):
+            async with con.transaction():
+                await con.execute("PUT a 1")
+        async with con.transaction() as tx:
+            await tx.execute("SELECT nextval('ids')")
+            assert (await tx.execute("SELECT lastval()")).rows == [(1,)]
+        for text in ("SELECT lastval()", "SELECT CURRVAL('ids')"):
+            with pytest.raises(kvql.NotSupportedError, match="another task's value"):
+                await con.execute(text)

@@ -273,3 +273,9 @@ def test_a_parameter_of_the_statement_cannot_choose_the_tenant():
         kvql.filter_tables(query, lambda _: kvql.parse_expression("tenant = ?"))
     apart = kvql.filter_tables(query, lambda _: kvql.parse_expression("tenant = ?2"))
     assert kvql.unparse(apart).endswith("orders.tenant = ?2 AND total > ?1")
+
+
+@pytest.mark.parametrize("text", ["SELECT * FROM main AS value", "DELETE FROM main AS key"])
+def test_an_alias_cannot_change_the_meaning_of_the_condition(text):
+    with pytest.raises(kvql.NotSupportedError, match="alias"):
+        kvql.filter_tables(kvql.parse_statement(text), lambda _: kvql.parse_expression("key LIKE 'a:%'"))
