@@ -36,7 +36,7 @@ _FORM: Final = re.compile(
 """The beginning of a form (RFC 7578). Some clients send one with the type of the file in it."""
 _BEFORE_COMMENT: Final = re.compile(
     r"""(?: (?<!\w)[eE]'(?:[^'\\]++|\\.|(?!))*+'? | '[^']*+'? | "(?:[^"\\]++|\\.|(?!))*+"? | /\*.*?(?:\*/|\Z)
-          | (?<!\w)(\$(?:[^\W\d]\w*+)?\$).*?(?:\1|\Z) | [^-'"/$eE]++ | -(?!-) | [/$eE] | (?!) )*+""",
+          | (?<!\w)(\$(?:[^\W\d]\w*+)?\$).*?(?:\1|\Z) | [^-'"/$eE]++ | -(?!-) | [/$eE] |(?!))*+""",
     re.VERBOSE | re.DOTALL,
 )
 """Matches statements up to their first ``--`` comment."""
