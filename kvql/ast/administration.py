@@ -142,12 +142,17 @@ class CreateUser(Node):
 
 @node
 class AlterUser(Node):
-    """The statement ALTER USER. It sets a ``password``, some ``options``, or ``login``, which is False for NOLOGIN."""
+    """The statement ALTER USER. It sets a ``password``, some ``options``, or ``login``, which is False for NOLOGIN.
+
+    ``retain_current`` stands for RETAIN CURRENT PASSWORD, and ``discard_old`` for DISCARD OLD PASSWORD.
+    """
 
     user: Name
     password: Operand | None = None
     options: tuple[Option, ...] = ()
     login: bool | None = None
+    retain_current: bool = False
+    discard_old: bool = False
 
 
 @node

@@ -430,9 +430,11 @@ def _admin(node: ast.Management) -> str:
             return f"ALTER USER {namespace(user)} ACCEPT CHANGES" + _clause("UNTIL REVISION", node.until)
         case ast.AlterUser(user=user) if node.login is not None:
             return f"ALTER USER {namespace(user)} {'LOGIN' if node.login else 'NOLOGIN'}"
+        case ast.AlterUser(user=user, discard_old=True):
+            return f"ALTER USER {namespace(user)} DISCARD OLD PASSWORD"
         case ast.AlterUser(user=user, password=password, options=options):
             change = f"SET {_options(options)}" if password is None else f"PASSWORD {operand(password)}"
-            return f"ALTER USER {namespace(user)} {change}"
+            return f"ALTER USER {namespace(user)} {change}{' RETAIN CURRENT PASSWORD' if node.retain_current else ''}"
         case ast.DropUser(user=user):
             return f"DROP USER {'IF EXISTS ' if node.if_exists else ''}{namespace(user)}"
         case ast.CreateRole(role=role):

@@ -4637,10 +4637,15 @@ class AlterUserCommand(_message.Message):
     OPTION_NAMES_FIELD_NUMBER: _builtins.int
     OPTION_VALUES_FIELD_NUMBER: _builtins.int
     LOGIN_FIELD_NUMBER: _builtins.int
+    RETAIN_CURRENT_FIELD_NUMBER: _builtins.int
+    DISCARD_OLD_FIELD_NUMBER: _builtins.int
     user: _builtins.str
     password: _builtins.str
     login: _builtins.bool
     """true for LOGIN, and false for NOLOGIN."""
+    retain_current: _builtins.bool
+    """With `password`: the current password and its sessions stay valid, until `discard_old` ends them."""
+    discard_old: _builtins.bool
     @_builtins.property
     def option_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The limits of the user, in lower case, and their values. NULL resets a limit to its default."""
@@ -4655,10 +4660,12 @@ class AlterUserCommand(_message.Message):
         option_names: _abc.Iterable[_builtins.str] | None = ...,
         option_values: Global___Values | None = ...,
         login: _builtins.bool | None = ...,
+        retain_current: _builtins.bool = ...,
+        discard_old: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_login", b"_login", "_password", b"_password", "login", b"login", "option_values", b"option_values", "password", b"password"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_login", b"_login", "_password", b"_password", "login", b"login", "option_names", b"option_names", "option_values", b"option_values", "password", b"password", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_login", b"_login", "_password", b"_password", "discard_old", b"discard_old", "login", b"login", "option_names", b"option_names", "option_values", b"option_values", "password", b"password", "retain_current", b"retain_current", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__login: _TypeAlias = _typing.Literal["login"]  # noqa: Y015
     _WhichOneofArgType__login: _TypeAlias = _typing.Literal["_login", b"_login"]  # noqa: Y015

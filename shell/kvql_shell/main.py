@@ -236,8 +236,8 @@ def _access(options: Arguments, settings: Config, output: Output) -> Access:
     if options.password is not None or (options.target == chosen.text and chosen.holds_password):
         other = "REDISCLI_AUTH" if is_redis else "KVQL_PASSWORD"
         output.warning(f"a password on the command line is visible to other users; use {other} or --password-file")
-    # a Redis has other users than KVQL, so the password for KVQL's servers is not sent to it
-    defaults = ({}, Config()) if is_redis else (os.environ, settings)
+    # The default password is meant neither for a Redis, which has other users, nor for a URL that has its own.
+    defaults = ({}, Config()) if is_redis or chosen.holds_password else (os.environ, settings)
     return Access(
         chosen,
         user=options.user,
@@ -461,8 +461,6 @@ def _copy(options: Arguments) -> int:
     own = replace(options, ca=None, plain_text=False) if is_remote else options
     is_server = config.target(options.target, os.environ, settings).text.startswith(("kvql://", "kvql+unix://"))
     access = replace(_access(options if is_server else own, settings, output), side="target")
-    if access.target.holds_password and options.password is None and options.password_file is None:
-        access.password = None  # the configured one may be that of the source
     return copy_command.run(named, replace(access, tell=None), options, settings, output)
 
 

@@ -14,6 +14,7 @@ import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import quote
 
 import pytest
 
@@ -112,6 +113,13 @@ def test_login(server: Server, kvql: Kvql, tmp_path: Path) -> None:
     config.write_text(f'url = "{target}"\nca = "{server.ca}"\npassword = "{PASSWORD}"\n')
     config.chmod(0o600)
     assert kvql("-c", "GET a", env={"KVQL_CONFIG": str(config)}).stdout == "key\tvalue\na\t1\n"
+
+
+@pytest.mark.long
+def test_a_password_in_the_url_wins_over_the_environment(server: Server, kvql: Kvql) -> None:
+    url = server.url.replace("@", f":{quote(PASSWORD)}@")
+    done = kvql(url, "-c", "SELECT 1", env={"KVQL_PASSWORD": "that of another server", "KVQL_CA": server.ca})
+    assert done.returncode == 0, done.stderr
 
 
 def test_a_certificate_that_is_not_trusted(server: Server, kvql: Kvql, tmp_path: Path) -> None:

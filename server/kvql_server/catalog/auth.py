@@ -121,8 +121,11 @@ def check_login(principal: Principal, user: User | None, *, begins: bool = False
     call, they need a new access token."""
     if user is None:
         raise errors.error(errors.TOKEN_INVALID, f"user {principal.name} no longer exists", hint="log in again")
-    if user.generation == principal.generation or (user.login and user.login == principal.login and not begins):
+    if user.generation == principal.generation:
         return user
+    for one in user.by_password():
+        if one.generation == principal.generation or (one.login and one.login == principal.login and not begins):
+            return user
     if not user.can_login:
         raise login_forbidden(principal.name, errors.TOKEN_INVALID)
     if user.suspensions:  # the cause may be NOLOGIN or a new password

@@ -144,6 +144,10 @@ class Verifier:
         # a caller that is cancelled must not cancel the check for the others
         return await asyncio.shield(check)
 
+    def fingerprint(self, password: str, hashes: list[str]) -> bytes:
+        """Return a keyed digest that identifies the check of a password against some stored hashes."""
+        return hashlib.blake2b("\0".join([*hashes, "", password]).encode(), key=self._key, digest_size=16).digest()
+
     def _finish(self, login: _Login, check: asyncio.Future[bool]) -> None:
         del self._checks[login]
         is_correct = not check.cancelled() and check.exception() is None and check.result()

@@ -543,6 +543,14 @@ class Role(msgspec.Struct, frozen=True, omit_defaults=True):
     """The rights on all namespaces (``GRANT … ON NAMESPACE *``)."""
 
 
+class OldPassword(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A password that RETAIN CURRENT PASSWORD has kept valid. The fields are those that it had in ``User``."""
+
+    hash: str
+    generation: int = 0
+    login: str = ""
+
+
 class User(msgspec.Struct, frozen=True, omit_defaults=True):
     """The record of a user, with the Argon2id hash of the password. The other fields are those of ``Role``."""
 
@@ -563,6 +571,16 @@ class User(msgspec.Struct, frozen=True, omit_defaults=True):
     can_login: bool = True
     suspensions: int = 0
     """How often the user was set to NOLOGIN. A refresh token from before the last time stays invalid after LOGIN."""
+    old: OldPassword | None = None
+
+    def by_password(self) -> list[User]:
+        """Return this record once for each valid password, with that password's hash, generation and login.
+
+        A session remembers the generation of the password that it has used, so that it ends with that password.
+        """
+        if self.old is None:
+            return [self]
+        return [self, replace(self, hash=self.old.hash, generation=self.old.generation, login=self.old.login)]
 
     @property
     def is_admin(self) -> bool:

@@ -4,6 +4,9 @@ name.
 An attempt is counted before the password is checked, and removed from the count if the password was correct. So sending
 many guesses at the same time does not help. Logins of one user from one address are checked one after the other,
 because many correct logins at the same time would otherwise look like guesses.
+
+A client that repeats one wrong password, such as a service with an outdated configuration, isn't guessing. Its password
+is counted once, so that it doesn't lock out the clients on the same host that have the right one.
 """
 
 from __future__ import annotations
@@ -56,6 +59,8 @@ class Throttle:
     PER_NAME: Final = Limit(5, 60.0)
     PER_ADDRESS: Final = Limit(50, 10.0)
     KNOWN_S: Final = 86_400.0
+    WRONG_S: Final = 3_600.0
+    """How long a wrong password is refused without being checked or counted again."""
     KEPT_MAX: Final = 10_000
     """The maximum number of counts that are kept in memory, and also of user names that have logged in from an address.
     This takes about 7 MB. The oldest are removed first."""
@@ -64,22 +69,26 @@ class Throttle:
         self._clock = clock
         self._counts: Recent[Key, _Count] = Recent(self.KEPT_MAX)
         self._known: Recent[Key, float] = Recent(self.KEPT_MAX)
+        self._wrong: Recent[tuple[Key, bytes], float] = Recent(self.KEPT_MAX)
         self._lines: WeakValueDictionary[Key, asyncio.Lock] = WeakValueDictionary()
 
-    async def attempt(self, user: str, address: str, check: Callable[[], Awaitable[bool]]) -> bool:
+    async def attempt(self, user: str, address: str, check: Callable[[], Awaitable[bool]], guess: bytes = b"") -> bool:
         """Call ``check``, which verifies a password, and return whether it was correct. Raises error 53400 after too
         many failed logins.
 
-        If ``check`` raises an Error, the login does not count as failed.
+        If ``check`` raises an Error, the login does not count as failed. ``guess`` is a fingerprint of everything
+        that the result of ``check`` depends on. If the same guess has failed before, ``check`` is not called.
         """
         line = self._lines.setdefault(self._limits(user, address)[-1][0], asyncio.Lock())
         await line.acquire()
         # check the password in a task of its own, so that the attempt is counted even if the client disconnects
-        task = asyncio.create_task(self._carry_out(user, address, check))
+        task = asyncio.create_task(self._carry_out(user, address, check, guess))
         task.add_done_callback(lambda _: line.release())
         return await asyncio.shield(task)
 
-    async def _carry_out(self, user: str, address: str, check: Callable[[], Awaitable[bool]]) -> bool:
+    async def _carry_out(self, user: str, address: str, check: Callable[[], Awaitable[bool]], guess: bytes) -> bool:
+        if self._wrong.get(((user, address), guess), 0.0) > self._clock():
+            return False
         limits = self._limits(user, address)
         self._begin(limits, user, address)
         try:
@@ -90,6 +99,8 @@ class Throttle:
         if right:
             self._take_back(limits)
             self._known[user, address] = self._clock() + self.KNOWN_S
+        elif guess:
+            self._wrong[(user, address), guess] = self._clock() + self.WRONG_S
         return right
 
     def _limits(self, user: str, address: str) -> list[tuple[Key, Limit]]:

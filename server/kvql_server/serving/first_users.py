@@ -78,7 +78,7 @@ async def _first_start(engine: Any, settings: Settings, *, tls: bool, is_new_sto
 async def _refuse_known_passwords(engine: Any) -> None:
     for name, user in await users.listing(engine):
         known = passwords.DEFAULTS.get(name)
-        if known is not None and passwords.verify(known, user.hash):
+        if known is not None and any(passwords.verify(known, one.hash) for one in user.by_password()):
             raise StartError(
                 f"user {name} still has a well-known password; "
                 f"before accepting remote connections, change it with: kvql-server users passwd {name}",

@@ -280,8 +280,8 @@ def test_a_dropped_user_with_many_workers(own: Server, admin: Any, warned: list[
     # failures count for each address, and gRPC goes on to the other address of localhost if the first one is slow
     as_bob = partial(opened, own, "shop", "bob", host="127.0.0.1")
     with as_bob(password="a long password") as store:
-        for _ in range(Throttle.PER_NAME.at_once):  # the other workers have used up the attempts
-            assert outcome(lambda: as_bob(password="the old password")).endswith("28P01")
+        for number in range(Throttle.PER_NAME.at_once):  # the other workers have used up the attempts
+            assert outcome(partial(as_bob, password=f"old password {number}")).endswith("28P01")
         admin.execute("DROP USER bob")
         wait_for_error(store, "53400")
         assert store._replica._copy.pairs == {}

@@ -289,7 +289,8 @@ def test_wrong_user_and_wrong_password_give_the_same_answer(server: Server) -> N
 
 def test_guessing_is_slowed_down(server: Server) -> None:
     wire = Wire(server, log_in=False)
-    seen = [refused(lambda: wire.stub.Login(pb.LoginRequest(user="victim", password="x"))) for _ in range(7)]
+    guesses = [pb.LoginRequest(user="victim", password=f"guess {number}") for number in range(7)]
+    seen = [refused(lambda guess=guess: wire.stub.Login(guess)) for guess in guesses]
     assert seen[0].sqlstate == "28P01"
     assert seen[-1].sqlstate == "53400"
     assert seen[-1].hint is not None

@@ -104,17 +104,19 @@ class Served(StoreAccess):
         """Check the password of ``Basic``. A right one is remembered, because the check takes a tenth of a second. Any
         other one removes it, so that guesses cannot pass by the limit for failed logins."""
         service, place = self._service, (user, address_of(peer))
-        record = await service.user(user) if place in self._known else None
-        if record is not None and not record.can_login:
-            record = None  # the full check rejects and logs the attempt
-        if record is None or not hmac.compare_digest(self._known.get(place, b""), self._digest(password, record.hash)):
+        stored = await service.user(user) if place in self._known else None
+        # for a user with NOLOGIN, the full check rejects and logs the attempt
+        valid = stored.by_password() if stored is not None and stored.can_login else []
+        known = self._known.get(place, b"")
+        record = next((one for one in valid if hmac.compare_digest(known, self._digest(password, one.hash))), None)
+        if record is None:
             self._known.pop(place, None)
             record = await service.check_password(user, password, peer)
             audit.event("login", "ok", actor=user, peer=peer)
             self._known[place] = self._digest(password, record.hash)
             await service.follow(user, await service.user(user))  # the limits may have changed during the check
         else:
-            await service.follow(user, record)
+            await service.follow(user, stored)
         return Principal(user, generation=record.generation, id=record.id)
 
     def _digest(self, password: str, stored: str) -> bytes:

@@ -63,26 +63,41 @@ class Backend:
     # ── logins ────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def check_password(self, user: str, password: str, peer: str) -> User:
-        """Return the record of a user who wants to log in. Raises error 28P01 if the user or the password is wrong,
-        or if the user has NOLOGIN, and 53400 after too many failed logins."""
+        """Return the record of a user who wants to log in, as ``User.by_password`` gives it for this password.
+
+        Raises error 28P01 if the user or the password is wrong, or if the user has NOLOGIN, and 53400 after too many
+        failed logins.
+        """
         if not validation.is_user_name(user):  # an invalid user name must not get into the log
             raise wrong_login()
         record: User | None = None
 
         async def check() -> bool:
             nonlocal record
-            await self.catch_up()
-            record = await self.user(user)
-            return await self._verifier.verify(password, None if record is None else record.hash, user)
+            record = await self._with_password(user, password)
+            if record is None:
+                audit.event("login", "denied", actor=user, peer=peer)
+            return record is not None
 
-        right = await self._throttle.attempt(user, address_of(peer), check)
+        await self.catch_up()
+        stored = await self.user(user)
+        guess = self._verifier.fingerprint(password, [one.hash for one in stored.by_password()] if stored else [])
+        right = await self._throttle.attempt(user, address_of(peer), check, guess)
         if not right or record is None:
-            audit.event("login", "denied", actor=user, peer=peer)
             raise wrong_login()
         if not record.can_login:
             audit.event("login", "denied", actor=user, peer=peer)
             raise login_forbidden(user, errors.LOGIN_FAILED).about(specific_sqlstate=errors.TOKEN_INVALID)
         return record
+
+    async def _with_password(self, user: str, password: str) -> User | None:
+        stored = await self.user(user)
+        # A wrong password is always checked twice, so that the time doesn't reveal who has two passwords.
+        candidates = [*(stored.by_password() if stored else ()), None, None]
+        for one in candidates[:2]:
+            if await self._verifier.verify(password, None if one is None else one.hash, user):
+                return one
+        return None
 
     async def catch_up(self, since_s: float | None = None) -> None:
         """Learn of all that other servers of the store have committed, up to now or to the monotonic ``since_s``."""

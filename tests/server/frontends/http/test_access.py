@@ -78,7 +78,14 @@ def test_a_remembered_password_passes_neither_a_change_nor_the_throttle(admin, w
     assert ann.query("SELECT 1").failure == (401, "28P01")
     right = Http(admin.port, basic("ann", "second password"))
     assert right.query("SELECT 1").rows == [[1]]
-    assert [ann.query("SELECT 1").status for _ in range(5)] == [401] * 4 + [429]
+    assert [ann.query("SELECT 1").status for _ in range(9)] == [401] * 9  # one stale password counts once
+    admin.run("ALTER USER ann PASSWORD 'third password' RETAIN CURRENT PASSWORD")
+    assert [right.query("SELECT 1").status for _ in range(2)] == [200, 200]
+    admin.run("ALTER USER ann DISCARD OLD PASSWORD")
+    assert right.query("SELECT 1").failure == (401, "28P01")
+    right = Http(admin.port, basic("ann", "third password"))
+    guessers = [Http(admin.port, basic("ann", f"guess {number}")) for number in range(4)]
+    assert [one.query("SELECT 1").status for one in guessers] == [401] * 3 + [429]
     reply = right.query("SELECT 1")
     assert reply.failure == (429, "53400")
     assert reply.json["error"]["hint"] == f"try again in {reply.headers['retry-after']} s"

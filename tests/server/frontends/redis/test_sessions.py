@@ -32,8 +32,8 @@ async def test_logins(door: Door) -> None:
 
 async def test_guesses_are_limited_for_all_protocols_together(door: Door) -> None:
     wire = await door.connect()
-    for _ in range(5):
-        assert (await wire("AUTH ann wrong")).startswith("WRONGPASS")
+    for number in range(5):
+        assert (await wire(f"AUTH ann wrong{number}")).startswith("WRONGPASS")
     assert "too many failed logins" in await wire("AUTH ann word")
     assert await wire("AUTH bob word") == b"OK"
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -133,6 +134,58 @@ def test_dropping_a_user_ends_all_logins(ann: Wire, admin: Wire) -> None:
     assert ann.refusal(command("SELECT 1")).sqlstate == "28000"
     assert session.failure().sqlstate == "28000"
     assert refused(lambda: log_in(ann, "ann", "ann-1")).sqlstate == "28P01"
+
+
+@pytest.mark.long
+def test_a_retained_password_works_until_it_is_discarded(
+    server: Server, ann: Wire, admin: Wire, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refresh(wire: Wire) -> None:
+        wire.tokens = wire.stub.Refresh(pb.RefreshRequest(refresh_token=wire.tokens.refresh_token))
+
+    before = ann.session()
+    assert before.ask(command("SELECT 1", id=1)).HasField("done")
+    for _ in range(2):  # a script that is run again must not lose the old password
+        run(admin, "ALTER USER ann PASSWORD 'ann-2' RETAIN CURRENT PASSWORD")
+    late = Wire(server, "ann")
+    monkeypatch.setitem(PASSWORDS, "ann", "ann-2")
+    new = Wire(server, "ann")
+    after = new.session()
+    for wire in (ann, late, new):
+        refresh(wire)
+        assert run(wire, "SELECT 1") == [(1,)]
+    assert before.ask(command("SELECT 1", id=2)).HasField("done")
+
+    run(admin, "ALTER USER ann DISCARD OLD PASSWORD")
+    assert before.failure().sqlstate == "28000"
+    for wire in (ann, late):
+        assert fails(wire, "SELECT 1") == "28000"
+        assert refused(partial(refresh, wire)).sqlstate == "28000"
+    assert refused(lambda: admin.stub.Login(pb.LoginRequest(user="ann", password="ann-1"))).sqlstate == "28P01"
+    assert after.ask(command("SELECT 1", id=1)).HasField("done")
+    refresh(new)
+    late.close()
+    new.close()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("change", ["PASSWORD 'ann-3'", "PASSWORD 'ann-3' RETAIN CURRENT PASSWORD", "NOLOGIN"])
+def test_later_changes_end_the_logins_of_a_retained_password(ann: Wire, admin: Wire, change: str) -> None:
+    run(admin, "ALTER USER ann PASSWORD 'ann-2' RETAIN CURRENT PASSWORD")
+    run(admin, f"ALTER USER ann {change}")
+    run(admin, "ALTER USER ann LOGIN")
+    assert fails(ann, "SELECT 1") == "28000"
+
+
+@pytest.mark.long
+def test_retries_with_a_stale_password_do_not_lock_out_the_right_one(ann: Wire, admin: Wire) -> None:
+    def log_in(password: str) -> pb.Tokens:
+        return ann.stub.Login(pb.LoginRequest(user="ann", password=password))
+
+    assert {refused(lambda: log_in("stale")).sqlstate for _ in range(20)} == {"28P01"}
+    assert log_in("ann-1").access_token
+    run(admin, "ALTER USER ann PASSWORD 'stale'")
+    assert log_in("stale").access_token
 
 
 @pytest.mark.long
