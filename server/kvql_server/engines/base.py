@@ -475,6 +475,10 @@ class Snapshot(Protocol):
         see this quickly returns False."""
         return False
 
+    def has_only_permanent(self, namespace: str) -> bool:
+        """Return True if it is known that none of the namespace's current pairs has an expiry time."""
+        return False
+
     async def count(self, namespace: str, pause: Pause = at_once) -> int:
         """Return the number of pairs in the namespace. This is fast if none of its pairs expires."""
         return await counted(self.scan(namespace, order="entries"), pause)

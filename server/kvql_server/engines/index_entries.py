@@ -124,6 +124,8 @@ class Search(NamedTuple):
     limit: int
     order: Literal["all", "first", "last"] = "all"
     """Whether to find all entries, or only the first or last ``limit`` ones. Then there is only one range."""
+    needs_keys: bool = True
+    """If this is False, the caller only skips the entries, so ``Found.keys`` may be empty."""
 
     @property
     def changed_max(self) -> int:
@@ -171,7 +173,9 @@ class Index:
     def __init__(self, namespace: str, definition: Definition, revision: int) -> None:
         self.namespace = namespace
         self.definition = definition
-        self.name, self.unique, self.term = definition[:3]
+        self.name = definition.name
+        self.unique = definition.unique
+        self.term: Callable[[str, Any], str | None] = self._first_term
         self.conversion = definition.conversion
         self.entries = SortedTexts()
         self.bytes = 0
@@ -204,6 +208,11 @@ class Index:
         """The last result of ``distinct``, after the ``bytes`` at that time."""
         self._last: tuple[str, Any, str | None] | None = None
         """The key, value and term of the last write. The next write often changes the same row, as in a job queue."""
+
+    def _first_term(self, key: str, value: Any) -> str | None:
+        """Fetch the function of the definition, which may be compiled only now."""
+        self.term = self.definition.term
+        return self.term(key, value)
 
     def term_at(self, key: str, entry: Any) -> str | None:
         """Return the term of an entry of the engine. ``term`` is right only for a value with today's layout."""
@@ -400,7 +409,7 @@ class Index:
         earlier = [entry for entry in changed if any(within(entry, *one) for one in search.ranges)] if changed else []
         if len(entries) > limit or len(earlier) > search.changed_max:
             return None
-        keys = [one.partition(END)[2] for one in entries]
+        keys = [one.partition(END)[2] for one in entries] if search.needs_keys else []
         if self.definition.has_several:
             keys = list(dict.fromkeys(keys))
         return Found(keys, earlier and list(map(key_of, earlier)), rest)

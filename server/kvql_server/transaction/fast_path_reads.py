@@ -278,7 +278,16 @@ class TransactionReader(Reader):
         return storage in self._transaction.writes.writes
 
     def look(self, storage: str, search: Search) -> Found:
-        found = self._transaction.indexes.with_own(storage, search, super().look(storage, search))
+        indexes = self._transaction.indexes
+        own = None if search.order == "all" else indexes.own_in_order(storage, search)
+        if own is None:
+            committed = super().look(storage, search)
+        else:
+            revision = self._transaction.reading.snapshots.revision
+            committed = super().look(storage, own.remaining(search, revision))
+            while own.skips(search, revision, committed):
+                committed = super().look(storage, own.remaining(search, revision))
+        found = indexes.with_own(storage, search, committed)
         if found is None:
             raise Unusual
         return found

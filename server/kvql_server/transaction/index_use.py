@@ -95,7 +95,16 @@ class IndexUse:
         Return None if the index cannot tell, or if there are too many.
         """
         storage = self._names.storage(namespace)
-        found = None if storage in self._writes.cleared else await self._snapshots.current.find(storage, search)
+        if storage in self._writes.cleared:
+            return None
+        snapshot = self._snapshots.current
+        if (own := self.own_in_order(storage, search)) is None:
+            found = await snapshot.find(storage, search)
+        else:
+            revision = self._snapshots.revision
+            found = await snapshot.find(storage, own.remaining(search, revision))
+            while found is not None and own.skips(search, revision, found):
+                found = await snapshot.find(storage, own.remaining(search, revision))
         found = found and self.with_own(storage, search, found)
         return found and self.found(namespace, search, found)
 
@@ -118,6 +127,12 @@ class IndexUse:
             return None
         index = self._engine.indexes.named(storage).get(search.name)
         return None if index is None else self.own_index(storage, index.definition)
+
+    def own_in_order(self, storage: str, search: Search) -> OwnIndex | None:
+        """Return the up-to-date own entries for a search in order, if they may hide many committed ones."""
+        if search.order == "all" or self._writes.is_spilled or (own := self._own_for(storage, search)) is None:
+            return None
+        return None if signals.postponing(own.advance) else own
 
     def with_own(self, storage: str, search: Search, found: Found) -> Found | None:
         """Add the transaction's writes to the result of a search. Return None if they are too many, or if ``complete``

@@ -25,12 +25,14 @@ if TYPE_CHECKING:
     from kvql_server.engines.direct_reads import Direct
     from kvql_server.engines.peers import Grouping, PeerSnapshot, Test
     from kvql_server.transaction.expired import Expired
+    from kvql_server.transaction.own_index import OwnCount
 
 
 class Reading:
     """Reads pairs for one transaction, and records in its guards what it has read."""
 
     __slots__ = (
+        "_counts",
         "expired",
         "guards",
         "missed_columns",
@@ -50,6 +52,7 @@ class Reading:
         self.user = user
         self.expired: Expired | None = None
         """Set between BEGIN and COMMIT."""
+        self._counts: dict[str, OwnCount] = {}
         self.used_columns = False
         self.missed_columns = False
         """Whether a statement got no columns only because they are not loaded yet. A new transaction will get them."""
@@ -67,6 +70,11 @@ class Reading:
     def may_show_expired(self, storage: str) -> bool:
         """Return whether a scan must look at each pair, because one may have expired since the snapshot."""
         return self.expired is not None and self.expired.is_possible(self.snapshots.current, storage)
+
+    def shows_all(self, namespace: str) -> bool:
+        """Return True if no committed pair can be hidden, either by its expiry or by the user's privileges."""
+        storage = self.names.storage(namespace)
+        return self.names.reach(namespace) is None and self.snapshots.current.has_only_permanent(storage)
 
     # ── single keys ───────────────────────────────────────────────────────────────────────────────────────────
 
@@ -320,17 +328,27 @@ class Reading:
         ):
             return await base.counted(self.look(namespace, order="any"), pause)
         namespace = self.names.storage(namespace)
-        own = self.writes.of(namespace)
-        puts = sum(map(self.lives, own.values()))
-        if namespace in self.writes.cleared:
-            return puts
-        total = await self.snapshots.current.count(namespace, pause) + puts
-        keys = list(own)
-        for at in range(0, len(keys), PAGE_WRITES):
+        committed = 0 if namespace in self.writes.cleared else await self.snapshots.current.count(namespace, pause)
+        return committed + await self._count_own(namespace, pause) if self.writes.of(namespace) else committed
+
+    async def _count_own(self, storage: str, pause: base.Pause) -> int:
+        """Return the number of pairs that the transaction has added, less those that it has removed."""
+        from kvql_server.transaction.own_index import OwnCount
+
+        own = self.writes.of(storage)
+        keys = self.writes.follow(storage)
+        is_cleared = storage in self.writes.cleared
+        snapshot = self.snapshots.revision, self.snapshots.time, is_cleared
+        count = self._counts.pop(storage, None)  # if this call is interrupted, the next one starts again
+        if count is None or count.keys is not keys or count.snapshot != snapshot:
+            count = OwnCount(keys, snapshot)
+        while some := keys[count.at : count.at + PAGE_WRITES]:
             await pause()
-            before = await self.snapshots.current.get_many(namespace, keys[at : at + PAGE_WRITES])
-            total -= sum(entry is not None for entry in before)
-        return total
+            before = [None] * len(some) if is_cleared else await self.snapshots.current.get_many(storage, some)
+            for key, entry in zip(some, before, strict=True):
+                count.add(key, self.lives(own[key]) - (entry is not None) if key in own else 0)
+        self._counts[storage] = count
+        return count.total
 
     def decided(self, namespace: str) -> Decided:
         """Return a copy of the writes that the transaction has made to a namespace so far. A query reads this copy, so

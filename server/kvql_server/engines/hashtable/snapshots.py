@@ -207,6 +207,10 @@ class Snapshot(base.Snapshot):
         table = self._store.tables.get(namespace) if self._first_expiry <= time else None
         return table is not None and (table.expiring > 0 or table.changed > self.revision)
 
+    def has_only_permanent(self, namespace: str) -> bool:
+        table = self._store.tables.get(namespace)
+        return table is not None and not table.expiring
+
     def frame(self, namespace: str, start: str = "", end: str | None = None, *, always: bool = False) -> Frame | None:
         table = self._store.tables.get(namespace)
         if table is None:

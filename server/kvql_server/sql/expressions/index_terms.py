@@ -8,23 +8,22 @@ contains only its first characters and a hash.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta
 from decimal import Decimal
 from functools import lru_cache, partial, reduce
-from hashlib import blake2b
 from typing import Any, Final, TypeAlias
 
 import msgspec
 
 from kvql import __version__
 from kvql.errors import Error
-from kvql.language.dialects import FROZEN, dialect_of, evaluation_dialect
+from kvql.language.dialects import evaluation_dialect
 from kvql.language.names import VALUE, exact, short
 from kvql.values import EPOCH, Json, Type, display, to_interval_micros
 from kvql.values.sql_types import named
 from kvql.values.texts import shorten
+from kvql_server.catalog.index_forms import digest, form_of
 from kvql_server.catalog.records import BY_MEMBERS, Field, Index, formula_in
 from kvql_server.engines.index_entries import END, NULL, PART, Definition
 from kvql_server.engines.row_layouts import Conversion, Step
@@ -39,9 +38,6 @@ from kvql_server.sql.expressions.partial_indexes import computed, test
 
 Paths: TypeAlias = tuple[tuple[str, ...], ...]
 TermOf: TypeAlias = Callable[[str, Any], str | None]
-VERSION: Final = 1
-"""Increase this if a stored value gets another term. Programs then ignore the entries in their layers, and build the
-indexes again."""
 RELEASE: Final = ".".join(__version__.split(".")[:3])
 """Any release can correct the meaning of an expression. So each builds the indexes with expressions again."""
 BOOLEAN, NUMBER, NAN, TIMESTAMP, TEXT, BYTES, JSON = ("1", "2", "3", "5", "6", "7", "8")
@@ -56,7 +52,6 @@ _ESCAPES: Final = {0: "\x020", 1: "\x021", 2: "\x022"}
 """Replaces the characters that have a meaning in terms. The order of texts stays the same."""
 _EQUAL_NULL: Final = "/"
 """Stands for NULL under NULLS NOT DISTINCT, so that the engines compare it like a value. It is sorted before all."""
-_HASH_BYTES: Final = 16
 CONVERTED: Final = frozenset({Type.FLOAT, Type.TIMESTAMP, Type.BYTES, Type.INTERVAL})
 """The types of declared fields that JSON stores as another type. Times, for example, are stored as text."""
 
@@ -94,14 +89,11 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
     if index.condition:
         term = _partial(term, test(index.condition, fields, dialect))
     names = _names_in(index)
-    used = [(one.name, one.type) for one in fields if one.name.casefold() in names or (one.name,) in index.paths]
+    used = [one for one in fields if one.name.casefold() in names or (one.name,) in index.paths]
     computes = index.condition or formulas or not equal.keys().isdisjoint(index.paths)
-    version = f"{VERSION} {RELEASE}" if computes else VERSION
     steps = [] if conversion is None else _steps_for(index, fields, conversion)
-    rules = [] if dialect is FROZEN else [dialect_of(index).stored_name]
-    rules += ["nulls not distinct"] if index.nulls_equal else []
-    rules += ["one spelling"] if spellings else []
-    form = _hash(json.dumps([version, index.paths, index.condition, used, *rules, *steps]))
+    extras = ["one spelling", *steps] if spellings else steps
+    form = form_of(index, used, RELEASE if computes else "", extras)
     show = partial(_shown, index.paths, functions)
     made = Definition(index, index.unique, term, index.name, show, index.id, form, conversion if steps else None)
     if not (index.condition or index.nulls_equal) and {*map(len, paths)} == {1}:
@@ -116,7 +108,7 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
         term = _partial(term, test(index.condition, fields, dialect))
     return made._replace(
         term=term,
-        form=_hash(f"{form} members {gin_index_keys.VERSION} {positions}"),
+        form=digest(f"{form} members {gin_index_keys.VERSION} {positions}"),
         many_terms=None,
         has_several=True,
         former=None if index.id.startswith(BY_MEMBERS) else made,
@@ -294,7 +286,7 @@ def part(value: Any) -> str:
     if kind is bytes:
         return BYTES + _text(value.hex())
     content = value if kind is Json else Json.dump(value)
-    return JSON + _hash(repr(group_key(content)))
+    return JSON + digest(repr(group_key(content)))
 
 
 def around(one: str) -> tuple[str, str]:
@@ -312,11 +304,7 @@ def prefix_range(text: str) -> tuple[str, str]:
 
 def _text(value: str) -> str:
     text = value[:LENGTH_MAX].translate(_ESCAPES)
-    return text if len(value) <= LENGTH_MAX else text + CUT + _hash(value)
-
-
-def _hash(text: str) -> str:
-    return blake2b(text.encode("utf-8", "surrogatepass"), digest_size=_HASH_BYTES).hexdigest()
+    return text if len(value) <= LENGTH_MAX else text + CUT + digest(value)
 
 
 def _decimal(value: Decimal) -> str:
@@ -352,6 +340,6 @@ def _number(negative: bool, digits: str, exponent: int | None) -> str:
         size = chr(_ZERO + exponent)
     else:
         size = f"}}{exponent:020d}" if exponent > 0 else f"!{10**20 + exponent:020d}"
-    rest = CUT + _hash(digits) if len(digits) > LENGTH_MAX else ""
+    rest = CUT + digest(digits) if len(digits) > LENGTH_MAX else ""
     text = size + digits[:LENGTH_MAX]
     return f"-{text.translate(_NEGATED)}{rest or '~'}" if negative else f"1{text}{rest}"

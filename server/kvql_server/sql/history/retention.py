@@ -13,8 +13,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from contextlib import closing
 from datetime import timedelta
+from functools import partial
 from heapq import heapify, heappush
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
 
 from kvql.result import Notice
 from kvql.support.stepping import step
@@ -28,6 +29,7 @@ from kvql_server.catalog.records import (
     USER,
     Catalog,
     Dropped,
+    Index,
     Namespace,
     User,
     decode,
@@ -289,6 +291,18 @@ async def begin(engine: ManagedEngine, catalog: Catalog, *, again: bool = False)
 def index_definitions(record: Namespace) -> list[Definition]:
     if not record.indexes:
         return []
+    from kvql_server.catalog.index_forms import DeferredDefinition, simple_form
+
+    definitions = []
+    for index in record.indexes:
+        compile_index = partial(_compiled, index, record)
+        form = simple_form(index, record)
+        deferred = None if form is None else cast(Definition, DeferredDefinition(index, form, compile_index))
+        definitions.append(deferred or compile_index())
+    return definitions
+
+
+def _compiled(index: Index, record: Namespace) -> Definition:
     from kvql_server.sql.expressions.index_terms import definition
 
-    return [definition(index, record.fields, record.conversion) for index in record.indexes]
+    return definition(index, record.fields, record.conversion)

@@ -24,6 +24,7 @@ from kvql_server.sql.operators.evaluation import Evaluator
 if TYPE_CHECKING:
     from kvql_server.sql.operators.mixed_keys import MixedKeys
     from kvql_server.sql.operators.spools import Spool
+    from kvql_server.sql.scans.indexed import Rows
 
 KEY_BYTES: Final = 100
 """The estimated memory of an item of a set or dictionary, besides its values."""
@@ -151,6 +152,8 @@ class Limit(Operator):
         limit, offset = command.limit if command.HasField("limit") else None, command.offset
         self.command = command
         self._each = each
+        self.walk: Rows | None = None
+        """The counts of an index walk that may leave out the rows before OFFSET."""
         self._stopping: list[Operator] = []
         """The operators that get the end of the LIMIT as their ``most``."""
         self.detail = " ".join([f"limit {limit}"] * (limit is not None) + [f"offset {offset}"] * bool(offset))
@@ -174,7 +177,12 @@ class Limit(Operator):
         start, end, seen, counts = self._start, self._end, 0, Counter[int]()
         if start == end:
             return
+        if self.walk is not None:
+            self.walk.offset = start
+            self.walk.passed = 0
         is_columnar, stream = await peeked(self.inputs[0].batches())
+        if self.walk is not None:
+            seen = self.walk.passed  # the sort has read all its input by now
         if is_columnar and self._each is not None:
             async for batch in columnar().grouping.limited(self, stream, self._each, start, end):
                 yield batch

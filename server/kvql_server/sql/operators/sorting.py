@@ -62,6 +62,8 @@ class Sort(Operator):
         """Counts the rows of the input, for a scan that reads an index in order until there are enough."""
         self.has_walk = False
         """Whether there is such a scan."""
+        self.is_exact_walk = False
+        """Whether each pair of that scan gives one row, in the final order."""
         self.unsettled: Sequence[Slot] = ()
         """The later keys that have NULL last. The index delivers a row with NULL in one of them too early, so that row
         doesn't count as received."""
@@ -81,6 +83,7 @@ class Sort(Operator):
                 yield batch
             return
         self.leave_index()
+        self.received.passed = 0
         self.unsettled = ()
         async for batch in self._sorted(self.again(self.inputs[0], skipped)):
             yield batch

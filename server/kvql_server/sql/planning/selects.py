@@ -262,12 +262,21 @@ def _use_index(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> None:
         access.read_in_order(scan, ordering, lookup, sort)
         sort.received.turned = _turned(scan, sort, nodes, len(ordering.fields))
         _place_nulls(scan, sort, nodes, lookup, len(ordering.fields))
+        sort.is_exact_walk = _is_exact_walk(scan, sort, lookup, after)
         if between or lookup.tied:
             _expect_few_rows(sort, () if scan.chosen else between)
     elif between or scan.context.transaction.abilities.sorts_keys:
         return
     sort.keys = [*sort.keys, SortKey(scan.keys, sort.keys[0].descending)]
     sort.reads |= {scan.keys}
+
+
+def _is_exact_walk(scan: Scan, sort: Sort, lookup: Lookup, after: Sequence[Operator]) -> bool:
+    """Return whether the index has exactly the rows of a sort, and computing them can neither fail nor have effects."""
+    if scan.conditions or scan.chosen or lookup.tied or sort.unsettled or sort.received.nulls_ahead:
+        return False
+    computed = [node for one in after if isinstance(one, Compute) for node in one.nodes]
+    return all(type(one) in (Compute, Pass) for one in after) and all(node.reference for node in computed)
 
 
 def _ordering(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> Ordering:
@@ -382,7 +391,10 @@ def _limit(flow: Flow, clauses: Clauses, orders: Sequence[Slot], each: Sequence[
         ties = " with ties" if command.with_ties else ""
         flow.last.detail = f"limit {flow.context.text(clauses.bounds, ' offset ')}{ties}"
     elif command.HasField("offset") or (command.HasField("limit") and not is_limited):
-        flow.last = Limit(flow.last, command, *each)
+        source = flow.last
+        flow.last = limit = Limit(source, command, *each)
+        if isinstance(source, Sort) and source.is_exact_walk and not each:
+            limit.walk = source.received
 
 
 def _after_limit(flow: Flow, clauses: Clauses) -> list[Slot]:

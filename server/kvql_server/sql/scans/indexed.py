@@ -10,7 +10,7 @@ from typing import Final
 from kvql_server.engines.base import Order, Page
 from kvql_server.engines.index_entries import AFTER_NULL, PART, Found, Search, term_of
 from kvql_server.engines.indexes import BUILD_PAIRS
-from kvql_server.sql.expressions.access_path import Path, intersect
+from kvql_server.sql.expressions.access_path import FULL, Path, intersect
 from kvql_server.sql.expressions.index_terms import BOOLEAN, JSON, UNTIL
 from kvql_server.sql.scans import pairs
 from kvql_server.sql.scans.index_choice import FOUND_MAX, Lookup, is_ordered
@@ -25,6 +25,8 @@ SPARE_MAX: Final = 1000
 """The number of needless pairs that are read by an index in about the time of a small scan."""
 GIVEN_UP: Final = Page((), ())
 """``read`` yields this page before it reads all pairs. The caller may read their columns instead."""
+_PASSED_MIN: Final = 16
+"""A smaller OFFSET is not worth a search of its own."""
 
 
 class TooFar(Exception):
@@ -35,13 +37,27 @@ class Rows:
     """Counts the rows of a statement that satisfy its condition. Reading in the order of ORDER BY stops when there are
     enough."""
 
-    __slots__ = ("count", "moves_nulls", "nulls_ahead", "spare", "turned", "wanted", "watches_mixture")
+    __slots__ = (
+        "count",
+        "moves_nulls",
+        "nulls_ahead",
+        "offset",
+        "passed",
+        "spare",
+        "turned",
+        "wanted",
+        "watches_mixture",
+    )
 
     def __init__(self, wanted: int = 0) -> None:
         self.wanted = wanted
         self.count = 0
         self.spare = FOUND_MAX
         """The number of pairs beyond ``wanted`` after which the index is given up, unless the end is near."""
+        self.offset = 0
+        """The number of first rows that the scan may leave out, because each pair gives one row and OFFSET drops it."""
+        self.passed = 0
+        """The number of rows that it has left out."""
         self.moves_nulls = False
         """Whether the first key of ORDER BY has NULL as its largest value. An index has it as the smallest."""
         self.nulls_ahead: tuple[int, ...] = ()
@@ -213,15 +229,36 @@ async def _in_order(
     if rows.moves_nulls:
         rounds.move_nulls(lookup.equal)
     rounds.nulls_ahead = rows.nulls_ahead
+    if rows.offset >= _PASSED_MIN and not others:
+        await _pass_offset(transaction, namespace, path, rounds, rows)
     rounds.turned = rows.wanted if rows.turn_in(lookup) else 0
     most = min(rows.wanted + rows.spare, FOUND_MAX)
     while rounds.is_worth(most) and (found := await transaction.indexes.find(namespace, rounds.search)) is not None:
+        if rows.passed and found.changed:  # a changed pair may be among those that were passed
+            raise TooFar
         for keys in rounds.keys(found):
             async for page in pages(transaction, namespace, path, keys):
                 yield page
         if not rounds.advance(found.rest):
             return
     raise TooFar
+
+
+async def _pass_offset(transaction: Transaction, namespace: str, path: Path, rounds: Rounds, rows: Rows) -> None:
+    """Start a walk after the entries that OFFSET drops. Only the pairs that exist for this user count, but none is
+    decoded or sorted."""
+    is_written = bool(transaction.writes.of(transaction.storage(namespace)))
+    counts_all = path == FULL and not is_written and transaction.reading.shows_all(namespace)
+    search = rounds.search._replace(limit=rows.offset, needs_keys=not counts_all)
+    found = await transaction.indexes.find(namespace, search)
+    if found is None or found.changed or found.rest is None or not is_ordered(found.rest):
+        return
+    if counts_all:
+        rows.passed = rows.offset
+    else:
+        async for page in pages(transaction, namespace, path, found.keys):
+            rows.passed += len(page.keys)
+    rounds.start_after(found.rest, rows.passed)
 
 
 class Rounds:
@@ -245,12 +282,19 @@ class Rounds:
 
     def move_nulls(self, position: int) -> None:
         """Treat NULL as the largest value of this field. The fields before it must be the same in all entries."""
-        name, [(start, end)], limit, order = self.search
+        name, [(start, end)], limit, order, _ = self.search
         after_nulls = PART.join([*start.split(PART)[:position], AFTER_NULL])
         if start < after_nulls:  # otherwise a comparison has left out NULL
             nulls, values = (start, after_nulls), (after_nulls, end)
             now, self._later = (values, nulls) if order == "first" else (nulls, values)
             self.search = Search(name, (now,), limit, order)
+
+    def start_after(self, last: str, count: int) -> None:
+        """Leave out the entries up to ``last``, which would have given ``count`` rows."""
+        name, [(start, end)], limit, order, _ = self.search
+        rest = (last + "\0", end) if order == "first" else (start, last)
+        self.search = Search(name, (rest,), limit - count, order)
+        self._wanted -= count
 
     def keys(self, found: Found) -> Iterator[list[str]]:
         """Yield the keys that no earlier round had. Compute the rows of each list before you take the next."""
@@ -297,7 +341,7 @@ class Rounds:
             start = self._null_starts.pop()
             self.search = Search(self.search.name, ((start, start + AFTER_NULL),), SPARE_MAX)
             return True
-        name, [(start, end)], limit, order = self.search
+        name, [(start, end)], limit, order, _ = self.search
         if has_enough:  # only the pairs that tie with the last one are missing
             self._later = None
             start = PART.join(term_of(last).split(PART)[: self._tied])
@@ -312,7 +356,7 @@ class Rounds:
         return True
 
     def _turn(self, ties: tuple[tuple[str, str | None], ...]) -> Search:
-        name, _, _, order = self.search
+        name, _, _, order, _ = self.search
         search = Search(name, ties, self.turned, "last" if order == "first" else "first")
         self._wanted = self._count() + self.turned
         self._tied += 1

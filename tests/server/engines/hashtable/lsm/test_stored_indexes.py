@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
+from kvql_server.catalog import index_forms
 from kvql_server.engines.base import Clear, Delete, Duplicate, Put, PutRun, Transaction
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.os_files import OsReader
@@ -242,7 +243,7 @@ def test_an_index_whose_condition_has_a_new_meaning_is_rebuilt(tmp_path: Path, m
 @pytest.mark.long
 def test_entries_of_another_version_are_not_used(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(index_terms, "definition", index_terms.definition.__wrapped__)
-    monkeypatch.setattr(index_terms, "VERSION", index_terms.VERSION + 1)
+    monkeypatch.setattr(index_forms, "VERSION", index_forms.VERSION + 1)
     monkeypatch.setattr(index_terms, "TEXT", "9")
     with kvql.connect(folder, autocommit=True) as con:
         assert keys(con, "email = 'u7@example.com'") == ["k0007"]
