@@ -1,0 +1,229 @@
+"""Count what the cells of one column look like, and keep an example of each sort for messages.
+
+A cell's *sort* is either a ``Spelling`` of a number, or one of the constants below.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Hashable, Iterable
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from kvql.errors import Error
+from kvql.files.options import Options
+from kvql.files.readers.blocks import EMPTY_TEXT, Block, SheetText, Uncalculated
+from kvql.files.types import numbers
+from kvql.files.types.numbers import SPACES, Spelling
+from kvql.values import Json, date_texts
+from kvql.values.texts import DASHES, NULL_MARKERS, shorten
+
+TEXT: Final = "text"
+MISSING: Final = "missing"
+BOOLEAN: Final = "boolean"
+JSON: Final = "json"
+CONVERTED: Final = "converted date"
+PLUS: Final = "whole number with a plus"
+PLACEHOLDER: Final = "placeholder"
+_is_placeholder: Final = re.compile(
+    r"(?i)[\W_]{1,8}|#[A-Z/0-9]+[!?]?|[-+]?inf(?:inity)?|n[./ ]?[ad]\.?|x+|tb[acd]|nil|none|null|nan"
+    r"|unknown|missing|pending|suppressed|withheld|not (?:available|applicable|known|reported)|no data"
+).fullmatch
+"""Matches what people write instead of a number. However many there are, they don't show that a column is text."""
+_is_near_number: Final = re.compile(r"[<>≤≥~]=? ?[0-9][0-9.,]*%?|\([0-9,]+\)|[0-9]+[-.]|[-+–] [0-9][0-9., ]*").fullmatch
+"""Matches cells such as ``<5``, ``12.``, ``(1)`` and ``(3,4)``, which may stand for numbers. Like placeholders,
+they don't show that a column is text."""
+_is_code: Final = re.compile(r"0[0-9]+|[0-9]+(?:[- /][0-9]+){2,}").fullmatch
+_is_identifier: Final = re.compile(r"[A-Z][-A-Z0-9./ ]*[0-9][A-Z]?|[0-9]+[AC-FH-JLN-SU-Z]").fullmatch
+"""Matches cells such as ``PC 17599`` and ``85123A``, but not ``12K`` or ``5 kg``."""
+_has_four_digits: Final = re.compile("[0-9]{4}").search
+ODD_CELLS_MAX: Final = 8
+_BY_DIGITS: Final = re.compile(r"\s*[\[{]|.*[0-9][eE][-+]?[0-9]{3}").match
+"""Matches the shapes of JSON and long exponents, whose cells can be of several sorts."""
+_SURELY_TEXT: Final = 200
+"""A column is not looked at any more if it has so many texts, and they are most of its cells."""
+_EXAMPLE_ROWS: Final = 100
+"""Examples are usually among the first rows, so the other cells need not become strings."""
+
+
+class Example(NamedTuple):
+    line: int
+    cell: str
+    file: str = ""
+
+    def __str__(self) -> str:
+        return f"{shorten(self.cell)} on line {self.line}" + f" of {self.file}" * bool(self.file)
+
+
+class Rules:
+    """What the options say about the cells of one column."""
+
+    def __init__(self, options: Options, *, is_export: bool) -> None:
+        self.options = options
+        self.convert = date_texts.converter(options.date_format or "")
+        self.nulls = options.null or frozenset()
+        markers = NULL_MARKERS if is_export else NULL_MARKERS | DASHES
+        self.markers = markers if options.null is None or any(options.null) else frozenset[str]()
+        self.needs_digits = self.convert is not None or any(map(str.isdigit, "".join(self.nulls)))
+
+
+@dataclass(slots=True)
+class Counts:
+    """How many cells of a column are of each sort, and the first one of each."""
+
+    rules: Rules
+    of: Counter[Hashable] = field(default_factory=Counter)
+    examples: dict[Hashable, Example] = field(default_factory=dict)
+    is_plain: bool = True
+    """Whether all cells are empty, or numbers as JSON writes them."""
+    has_negative: bool = False
+    starts: set[str] = field(default_factory=set)
+    """The first characters of the numbers that have no unit."""
+    has_empty_text: bool = False
+    has_empty_quotes: bool = False
+    has_formulas: bool = False
+    units: dict[str, Example] = field(default_factory=dict)
+    """The signs beside the numbers. The empty one stands for numbers that have none."""
+    stored_as_text: Example | None = None
+    """A cell of a sheet that is a text, but looks like a number."""
+    fractions: set[int] = field(default_factory=set)
+    """The numbers of digits after the point that such cells have."""
+    has_trailing_zero: bool = False
+    """Whether one of them is like ``1.10``."""
+    nans: int = 0
+    """The number of cells that are exactly ``NaN``."""
+    values: frozenset[str] = frozenset()
+    """The markers of NULL that are values in this column."""
+    odd_cells: dict[str, None] = field(default_factory=dict)
+    """The first few cells that are text."""
+    has_codes: bool = False
+    """Whether a cell is like ``00601``."""
+    identifiers: int = 0
+    has_long_integers: bool = False
+    """Whether a number of 1,000 or more has no separator."""
+    has_native_cells: bool = False
+    """Whether a sheet stores some cells as numbers, booleans or dates."""
+    uncalculated: str = ""
+    """The name of the first cell of a sheet with a formula but no result."""
+
+    def keep_nan(self) -> None:
+        self.of[MISSING] = max(self.of[MISSING] - self.nans, 0)
+        self.values = frozenset({"NaN"})
+
+    @property
+    def is_surely_text(self) -> bool:
+        return self.of[TEXT] > max(_SURELY_TEXT, self.of.total() // 2)
+
+    @property
+    def spellings(self) -> set[Spelling]:
+        return {sort for sort in self.of if isinstance(sort, Spelling)}
+
+    def count(self, sorts: Iterable[Hashable]) -> int:
+        return sum([self.of[sort] for sort in sorts if sort in self.of])
+
+    def example(self, sorts: Iterable[Hashable]) -> Example:
+        return min([self.examples[sort] for sort in sorts if sort in self.examples])
+
+    def look_at(self, block: Block, at: int, file: str, *, is_sheet: bool) -> None:
+        """Count the cells of the column ``at``. ``file`` names the file in examples, if there are several."""
+        if not self.is_surely_text:
+            self._count(block, at, file)
+            if is_sheet:
+                self._look_for_stored_texts(block, at)
+        if is_sheet and not self.uncalculated:
+            self.uncalculated = next((cell.name for cell in block.column(at) if type(cell) is Uncalculated), "")
+
+    def _count(self, block: Block, at: int, file: str) -> None:
+        cells = {} if self.rules.needs_digits else block.shapes(at)
+        if not cells or any(map(_BY_DIGITS, cells)):
+            cells = Counter(block.column(at))
+        joined = "\n".join(cells) + "\n"
+        self.is_plain &= not self.rules.nulls and joined.count("\n") == len(cells) and bool(numbers.are_plain(joined))
+        self.nans += cells.get("NaN", 0)
+        new: set[tuple[Hashable, str | None]] = set()
+        has_odd_cells = False
+        for cell, count in cells.items():
+            sort, unit = found = self._sort(cell)
+            if sort is not None:
+                self.of[sort] += count
+                if sort is Spelling.WHOLE:
+                    self.has_long_integers |= _has_four_digits(cell) is not None
+                elif sort == TEXT:
+                    self.has_codes |= _is_code(cell.strip(SPACES)) is not None
+                    self.identifiers += count * (_is_identifier(cell) is not None)
+                has_odd_cells |= sort in (TEXT, PLACEHOLDER)
+                if sort not in self.examples or (unit is not None and unit not in self.units):
+                    new.add(found)
+        if new and len(block) > _EXAMPLE_ROWS:
+            self._find_examples(block.only(range(_EXAMPLE_ROWS)), at, file, new)
+        if new:
+            self._find_examples(block, at, file, new)
+        if has_odd_cells and len(self.odd_cells) <= ODD_CELLS_MAX and not self.is_surely_text:
+            self._find_odd_cells(block, at, cells)
+
+    def _find_odd_cells(self, block: Block, at: int, shapes: Iterable[str]) -> None:
+        texts = [shape for shape in shapes if self._sort(shape)[0] in (TEXT, PLACEHOLDER)]
+        # A shape without digits is a cell. The others must be looked up.
+        has_digits = any(map(str.isdigit, "".join(texts)))
+        for cell in dict.fromkeys(block.column(at)) if has_digits else texts:
+            if len(self.odd_cells) > ODD_CELLS_MAX:
+                break
+            if self._sort(cell)[0] in (TEXT, PLACEHOLDER):
+                self.odd_cells[cell.strip(SPACES)] = None
+
+    def _find_examples(self, block: Block, at: int, file: str, new: set[tuple[Hashable, str | None]]) -> None:
+        """Note the first cell for each of the ``new`` sorts and units, and remove those that were found."""
+        column = block.column(at)
+        for cell in dict.fromkeys(column):
+            sort, unit = found = self._sort(cell)
+            if found in new:
+                example = Example(block.row(column.index(cell)).line, cell, file)
+                self.examples.setdefault(sort, example)
+                if unit is not None:
+                    self.units.setdefault(unit, example)
+                new.remove(found)
+                if not new:
+                    break
+
+    def _sort(self, written: str) -> tuple[Hashable, str | None]:
+        """Return what a cell looks like, or None if it is NULL in any column. For a number, also return its unit."""
+        cell = written.strip(SPACES)
+        if not cell or cell == EMPTY_TEXT or written in self.rules.nulls or cell in self.rules.nulls:
+            self.has_empty_text |= bool(written) and written not in self.rules.nulls
+            return None, None
+        if self.rules.convert is not None and self.rules.convert(cell) is not None:
+            return CONVERTED, None
+        spelling = numbers.spelling(cell)
+        number, unit = (cell, "") if spelling else numbers.without_unit(cell)
+        if spelling is None and number != cell and not _is_near_number(cell):
+            spelling = numbers.spelling(number)
+        if spelling is not None:
+            self.starts.add("" if unit else cell[0])
+            self.has_negative |= number[0] in "-−"
+            return PLUS if number[0] == "+" and spelling in (Spelling.WHOLE, Spelling.CODE) else spelling, unit
+        return self._sort_of_text(written, cell), None
+
+    def _sort_of_text(self, written: str, cell: str) -> str:
+        if cell in self.rules.markers:
+            return MISSING
+        if len(cell) <= 5 and cell.lower() in ("true", "false"):
+            return BOOLEAN
+        if written[0] in "[{":
+            try:
+                Json.parse(written)
+            except Error:
+                return TEXT
+            return JSON
+        return PLACEHOLDER if _is_placeholder(cell) or _is_near_number(cell) else TEXT
+
+    def _look_for_stored_texts(self, block: Block, at: int) -> None:
+        """Note the cells of a sheet that are stored as texts, but look like numbers."""
+        for row, cell in enumerate(block.column(at)):
+            self.has_native_cells |= type(cell) is str and cell != ""
+            if type(cell) is SheetText and numbers.spelling(cell.strip(SPACES)):
+                self.stored_as_text = self.stored_as_text or Example(block.row(row).line, cell)
+                whole, _, fraction = cell.strip(SPACES).partition(".")
+                if whole.isdigit() and fraction.isdigit():
+                    self.fractions.add(len(fraction))
+                    self.has_trailing_zero |= len(fraction) > 1 and fraction[-1] == "0"
