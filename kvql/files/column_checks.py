@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.errors import Error
-from kvql.files.column_flow import ColumnFlow, FileColumn, Output, Relation, Stored, Use
+from kvql.files.column_flow import ColumnFlow, Columns, FileColumn, Output, Relation, Stored, Use
 from kvql.files.description import Description
 from kvql.files.hints import add_option
 from kvql.files.host import Session
@@ -16,7 +16,7 @@ from kvql.files.reading import DataFile
 from kvql.files.undecided import Undecided, refusal
 from kvql.language.names import short
 from kvql.node import Node, changed
-from kvql.values.texts import DASHES, NULL_MARKERS, shorten
+from kvql.values.texts import GAP_MARKERS, NULL_MARKERS, shorten
 
 _BOOLEAN_WORDS: Final = frozenset({"true", "false", "t", "f", "yes", "no", "y", "n"})
 _UNTYPED: Final = ("", "any", "json", "jsonb")
@@ -99,10 +99,23 @@ class ColumnChecks:
                 raise self._located(column.source, errors.error(errors.INVALID, message, hint=hint))
         return list(converted)
 
-    def with_booleans(self, statement: Any) -> Any:
-        """Return the statement with a cast around each column of words such as Yes and No that it uses as a boolean."""
-        operands = {id(node) for node, columns in self._flow.conditions if any(map(self._has_boolean_words, columns))}
-        return _with_casts(statement, operands) if operands else statement
+    def with_casts(self, statement: Any) -> Any:
+        """Return the statement with a cast around each column of strings that it clearly uses as another type: words
+        such as Yes and No as booleans, and zero-padded digits such as 07 as numbers."""
+        flow = self._flow
+        types = {id(node): "boolean" for node, columns in flow.conditions if any(map(self._has_boolean_words, columns))}
+        types |= {id(node): "numeric" for node, columns in flow.numbers if self._has_only_digits(columns)}
+        return _with_casts(statement, types) if types else statement
+
+    def _has_only_digits(self, columns: Columns) -> bool:
+        if len(columns) != 1:
+            return False
+        [column] = columns
+        files = self._files[column.source]
+        if not all(column.name in file.with_digits for file in files):
+            return False
+        cells = (cell.strip() for file in files for piece in file.pieces for cell in piece.values(column.name) if cell)
+        return all(cell.isdecimal() or not cell or cell in NULL_MARKERS or cell in GAP_MARKERS for cell in cells)
 
     def _has_boolean_words(self, column: FileColumn) -> bool:
         files = [file for file in self._files[column.source] if column.name in file.names]
@@ -112,7 +125,7 @@ class ColumnChecks:
             return False
         cells = {cell for piece in pieces for cell in piece.values(column.name) if type(cell) is str}
         words = {cell for cell in cells if cell.strip().lower() in _BOOLEAN_WORDS}
-        others = [cell for cell in cells - words if cell.strip() not in ("", *NULL_MARKERS, *DASHES)]
+        others = [cell for cell in cells - words if cell.strip() not in ("", *NULL_MARKERS, *GAP_MARKERS)]
         if words and others:
             message = (
                 f"column {short(column.name)} is used as a boolean, but {shorten(min(others))} is neither yes nor no"
@@ -136,11 +149,11 @@ def _fields_of(session: Session, table: ast.Name | None) -> dict[str, str]:
     return {column.lower(): kind.split(" ")[0] for column, kind in fields.items()}
 
 
-def _with_casts(node: Any, operands: set[int]) -> Any:
-    if id(node) in operands:
-        return ast.TryCast(node, ast.TypeName("boolean"), span=node.span)
+def _with_casts(node: Any, types: Mapping[int, str]) -> Any:
+    if id(node) in types:
+        return ast.TryCast(node, ast.TypeName(types[id(node)]), span=node.span)
     if type(node) is tuple:
-        return tuple([_with_casts(part, operands) for part in node])
+        return tuple([_with_casts(part, types) for part in node])
     if isinstance(node, Node) and not isinstance(node, ast.File):
-        return changed(node, **{name: _with_casts(getattr(node, name), operands) for name in node._fields})
+        return changed(node, **{name: _with_casts(getattr(node, name), types) for name in node._fields})
     return node

@@ -9,6 +9,7 @@ the columns of tables, so an unqualified name that a file has is taken to mean t
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
+from decimal import Decimal
 from enum import Enum
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -16,6 +17,7 @@ from kvql import ast
 from kvql.files.used_columns import STRING_FUNCTIONS
 from kvql.language.names import VALUE, exact
 from kvql.node import Node
+from kvql.values.date_texts import parts_of
 
 _OF_STRINGS: Final = STRING_FUNCTIONS | {
     "concat", "concat_ws", "contains", "ends_with", "length", "lower", "regexp_like", "regexp_matches", "starts_with",
@@ -95,6 +97,8 @@ class ColumnFlow:
         """The pairs of columns that are compared with each other."""
         self.conditions: list[tuple[ast.Expression, Columns]] = []
         """The operands that are used as booleans."""
+        self.numbers: list[tuple[ast.Expression, Columns]] = []
+        """The operands that are compared with a number, or added up."""
         self._statement(statement, ())
 
     def _use(self, columns: Iterable[FileColumn], use: Use) -> None:
@@ -253,6 +257,12 @@ class ColumnFlow:
             self._use(columns, Use.COMPARE)
             self.conditions.append((node, columns))
 
+    def _number(self, node: ast.Expression, scope: Scope, use: Use) -> None:
+        columns = self._value(node, scope)
+        self._use(columns, use)
+        if isinstance(node, ast.Column):
+            self.numbers.append((node, columns))
+
     def _operands(self, node: Any, scope: Scope, use: Use) -> None:
         """Note the same use for all expressions in a tuple, or in the fields of a node."""
         parts = node if type(node) is tuple else [getattr(node, name) for name in getattr(node, "_fields", ())]
@@ -316,6 +326,14 @@ class ColumnFlow:
                 self._operands(node, scope, Use.TEXT)
             case ast.In(operand, items) if items and all(map(_is_word, items)):
                 self._operands(node, scope, Use.TEXT)
+            case ast.Compare(_, operand, other) if _is_number(other):
+                self._number(operand, scope, Use.COMPARE)
+            case ast.Compare(_, other, operand) if _is_number(other):
+                self._number(operand, scope, Use.COMPARE)
+            case ast.In(operand, items) if items and all(map(_is_number, items)):
+                self._number(operand, scope, Use.COMPARE)
+            case ast.Between(operand, low, high) if _is_number(low) and _is_number(high):
+                self._number(operand, scope, Use.COMPARE)
             case ast.Compare(_, left, right) | ast.Quantified(_, left, right):
                 self._match(self._value(left, scope), self._value(right, scope))
             case ast.In(operand, items):
@@ -328,7 +346,10 @@ class ColumnFlow:
                 self._condition(node.filter, scope)
                 self._operands((node.order_by, node.over), scope, Use.SORT)
                 use = Use.NULL_TEST if name == "count" and not node.distinct else Use.COMPUTE
-                self._operands(node.arguments, scope, Use.TEXT if name in _OF_STRINGS else use)
+                if name in ("sum", "avg") and len(node.arguments) == 1:
+                    self._number(node.arguments[0], scope, use)
+                else:
+                    self._operands(node.arguments, scope, Use.TEXT if name in _OF_STRINGS else use)
             case ast.Order() | ast.Window():
                 self._operands(node, scope, Use.SORT)
             case _:
@@ -336,8 +357,15 @@ class ColumnFlow:
 
 
 def _is_word(node: ast.Expression) -> bool:
-    """Return whether an operand is a string that can't be a number or a date, such as ``'unknown'``."""
-    return isinstance(node, ast.Literal) and type(node.value) is str and not any(map(str.isdigit, node.value))
+    """Return whether an operand is a string that can't be a number or a date, such as ``'unknown'`` or ``'16a'``."""
+    if not isinstance(node, ast.Literal) or type(node.value) is not str:
+        return False
+    has_letters = any(character.isalpha() and character not in "eE" for character in node.value)
+    return not any(map(str.isdigit, node.value)) or (has_letters and parts_of(node.value.strip()) is None)
+
+
+def _is_number(node: ast.Expression) -> bool:
+    return isinstance(node, ast.Literal) and type(node.value) in (int, float, Decimal)
 
 
 def _name_of(node: Any) -> str | None:

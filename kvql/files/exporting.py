@@ -40,9 +40,8 @@ def export_file(host: Host, statement: ast.Export, source: str | None) -> Report
     chosen, destination = options.read(statement.options, _OPTIONS), Destination(host, statement.path)
     form = _format(statement, destination.name)
     options.check_used(statement.options, results.OPTIONS.get(form, ()), form)
-    if statement.is_copy and not (
-        chosen.escape_formulas and "escape_formulas" in map(options.name_of, statement.options)
-    ):
+    asks_for_escapes = chosen.escape_formulas and "escape_formulas" in map(options.name_of, statement.options)
+    if statement.is_copy and not asks_for_escapes:
         chosen = replace(chosen, escape_formulas=False, line_end="\n")  # COPY writes for other databases
     if chosen.layout not in (None, "members") or (chosen.layout and chosen.bare):
         raise errors.error(

@@ -59,7 +59,8 @@ class ForwardReferences(Generic[Row]):
         waiting = self._waiting
         if not waiting or attempt([one.row for one in waiting]) is None:
             return
-        count, is_reversed = 0, False
+        count = 0
+        is_reversed = False
         while len(waiting) != count:
             count = len(waiting)
             # Most rows refer to later ones, so the first round goes backwards. The direction then alternates.

@@ -197,12 +197,13 @@ class Files:
         checks.refuse_mismatches()
         for column in checks.stored_dates():
             self._inputs[cast(ast.File, column.source)].convert_dates(column.name)
-        checked: ast.Statement = checks.with_booleans(statement)
+        checked: ast.Statement = checks.with_casts(statement)
         return checked
 
     def _opened(self, node: ast.File) -> ast.File | ast.Derived:
         opened = self._inputs[self._sources[id(node)]]
-        columns, stem = opened.rows.message.columns, _stem(opened.name)
+        columns = opened.rows.message.columns
+        stem = _stem(opened.name)
         has_name = stem.isidentifier() and stem.lower() not in map(str.lower, columns)
         alias = node.alias or (ast.Name(stem) if has_name else None)
         opened.named.update(readable_columns(self._whole, node, alias, columns))

@@ -127,8 +127,10 @@ class DataFile:
         self.column_notices: list[ColumnNotice] = []
         """The notices about single columns. ``notices`` has those about the whole file."""
         self._findings = findings = Findings(of_columns=self.column_notices)
-        self.undecided, self.with_digits = findings.undecided, findings.with_digits
-        self.partly_empty, self.date_converters = findings.partly_empty, findings.date_converters
+        self.undecided = findings.undecided
+        self.with_digits = findings.with_digits
+        self.partly_empty = findings.partly_empty
+        self.date_converters = findings.date_converters
         self._active = active or Active()
         self._last: tuple[Part, QueryPage] | None = None
         self._as_pairs = as_pairs
@@ -141,7 +143,8 @@ class DataFile:
             statement = ast.Import(path=path, format=format, options=tuple(options))
             self._source, self.format, chosen = ending.enter_context(_opened(host, statement))
             self.options = chosen = replace(chosen, is_for_query=True, as_strings=as_strings)
-            self.hive_partitioning, self.shows_name = chosen.hive_partitioning, chosen.filename
+            self.hive_partitioning = chosen.hive_partitioning
+            self.shows_name = chosen.filename
             self._reject = self._rejected.add if chosen.ignore_errors else fail
             rows = rows_of(self._source, self.format, chosen, findings, None, {}, as_pairs=as_pairs, shared=shared)
             self._undecided_rows: Rows | None = rows
@@ -162,7 +165,9 @@ class DataFile:
             return
         findings = self._findings
         self.names, parts = rows.parts(self._reject)
-        self.types, self.notices, self.times = findings.types, findings.notices, findings.times
+        self.types = findings.types
+        self.notices = findings.notices
+        self.times = findings.times
         self.rejected = self._rejected.count
         self.pieces = [Piece(self, part) for part in parts if part.size]
         self.count = sum(map(len, self.pieces))

@@ -46,7 +46,8 @@ def write(path: str, form: str, chosen: Options, columns: Sequence[ResultColumn]
         if form not in DIALECTS:
             objects.write(names, rows, file.write, lines=form == formats.JSONL)
             return []
-        dialect, formulas = DIALECTS[form], delimited.Formulas()
+        dialect = DIALECTS[form]
+        formulas = delimited.Formulas()
         dialect = dialect._replace(delimiter=chosen.delimiter or dialect.delimiter, line_end=chosen.line_end)
         writer, documents = (
             delimited.Writer(dialect, formulas if chosen.escape_formulas else None),

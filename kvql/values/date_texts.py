@@ -8,42 +8,79 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import UTC, datetime
-from functools import lru_cache, partial
+from datetime import UTC, datetime, timedelta
+from functools import cache, lru_cache, partial
 from typing import Final, NamedTuple
 
 _MONTHS: Final = (
-    "january", "february", "march", "april", "may", "june",
-    "july", "august", "september", "october", "november", "december",
-)  # fmt: skip
-_MONTH_NUMBERS: Final = {name[:size]: at for at, name in enumerate(_MONTHS, 1) for size in (3, 9)} | {"sept": 9}
+    "january januar jänner janvier enero gennaio janeiro januari",
+    "february februar février febrero febbraio fevereiro februari",
+    "march märz mrz mars marzo março maart mrt marts",
+    "april avril abril aprile",
+    "may mai mayo maggio maio mei maj",
+    "june juni juin junio giugno junho",
+    "july juli juillet julio luglio julho",
+    "august août agosto augustus augusti",
+    "september septembre septiembre settembre setembro",
+    "october oktober octobre octubre ottobre outubro",
+    "november novembre noviembre novembro",
+    "december dezember décembre diciembre dicembre dezembro desember",
+)
+"""The names in English, German, French, Spanish, Italian, Portuguese, Dutch and the Scandinavian languages."""
+_MONTH_NUMBERS: Final = {
+    name[:size]: number
+    for number, names in enumerate(_MONTHS, 1)
+    for name in names.split()
+    for size in (3, 4, len(name))
+    if name[:size] != "jui"  # juin or juillet
+} | {"juill": 7}
+_ZONES: Final = {
+    "Z": "Z", "UTC": "Z", "GMT": "Z", "EST": "-05:00", "EDT": "-04:00", "CST": "-06:00", "CDT": "-05:00",
+    "MST": "-07:00", "MDT": "-06:00", "PST": "-08:00", "PDT": "-07:00", "CET": "+01:00", "CEST": "+02:00",
+    "EET": "+02:00", "EEST": "+03:00", "JST": "+09:00", "AEST": "+10:00", "AEDT": "+11:00",
+}  # fmt: skip
+"""The zones of RFC 5322, section 4.3, and others that have only one meaning. IST and BST have several."""
 _CLOCK: Final = (
     r"(?P<hour>[0-9]{1,2}):(?P<minute>[0-9]{2})(?P<seconds>:[0-9]{2}(?:[.,][0-9]{1,9})?)?"
-    r"(?:[ \u202f]?(?P<half>[AP]M))?"
+    r"(?:[ \u202f]?(?P<half>[AP])\.?M\.?)?"
 )
-_TIME: Final = rf"(?:(?P<gap>,?[ T]+){_CLOCK}(?P<zone> ?(?:Z|UTC|GMT|[-+][0-9]{{2}}(?::?[0-9]{{2}})?))?)?"
+_ZONE: Final = rf"(?P<zone> ?(?:{'|'.join(_ZONES)}|[-+][0-9]{{2}}(?::?[0-9]{{2}})?))?"
+_TIME: Final = rf"(?:(?P<gap>,?[ T]+){_CLOCK}{_ZONE})?"
+_TIME_AFTER_NAME: Final = rf"(?:(?P<gap>,?[ T]+| at |:){_CLOCK}{_ZONE})?"
 _WEEKDAY: Final = "(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]{0,6},? )?"
 _DAY: Final = "(?P<day>[0-9]{1,2})"
-_ORDINAL: Final = rf"{_DAY}(?:st|nd|rd|th|\.)?"
-_NAME: Final = r"(?P<name>[a-z]{3,9})\.?"
+_ORDINAL: Final = rf"{_DAY}(?:st|nd|rd|th|er|\.)?"
+_NAME: Final = r"(?P<name>[a-zäéûç]{3,10})\.?"
 _YEAR: Final = "(?P<year>[0-9]{4}|[0-9]{2})"
-_YEAR_FIRST, _YEAR_LAST, _DAY_AND_NAME, _NAME_AND_DAY, _ONLY_CLOCK = [
-    re.compile(pattern, re.IGNORECASE).fullmatch
-    for pattern in (
-        # without a time, 2026.01.31 may be a version
-        rf"(?P<year>[1-9][0-9]{{3}})(?P<mark>[-/]|\.(?=.*:))(?P<month>[0-9]{{1,2}})(?P=mark){_DAY}{_TIME}",
-        rf"(?P<first>[0-9]{{1,2}})(?P<mark>[-/.])(?P<second>[0-9]{{1,2}})(?P=mark){_YEAR}{_TIME}",
-        rf"{_WEEKDAY}{_ORDINAL}[- /]{_NAME}[- /]{_YEAR}{_TIME}",
-        rf"{_WEEKDAY}{_NAME} {_ORDINAL},? {_YEAR}{_TIME}",
-        _CLOCK,
-    )
-]
+_LONG_YEAR: Final = "(?P<year>[1-9][0-9]{3})"
+_MONTH_YEAR: Final = "(?P<year>(?:1[89]|20)[0-9]{2})"
+"""The year of a month without a day. Any other number makes a code such as SEP-1234."""
+_YEAR_LAST: Final = re.compile(
+    rf"(?P<first>[0-9]{{1,2}})(?P<mark>[-/.])(?P<second>[0-9]{{1,2}})(?P=mark){_YEAR}{_TIME}", re.IGNORECASE
+).fullmatch
+_YEAR_FIRST: Final = re.compile(  # without a time, 2026.01.31 may be a version
+    rf"{_LONG_YEAR}(?P<mark>[-/]|\.(?=.*:))(?P<month>[0-9]{{1,2}})(?P=mark){_DAY}{_TIME}", re.IGNORECASE
+).fullmatch
+_HAS_DIGIT: Final = re.compile("[0-9]").search
+_ONLY_CLOCK: Final = re.compile(_CLOCK, re.IGNORECASE).fullmatch
+_WITH_WORDS: Final = (
+    rf"{_WEEKDAY}{_ORDINAL}(?:[- /]| de | of ){_NAME}(?:[- /]|, | de ){_YEAR}{_TIME_AFTER_NAME}",
+    rf"{_WEEKDAY}{_NAME}[- ]{_ORDINAL}(?:,? |-){_YEAR}{_TIME_AFTER_NAME}",
+    rf"{_WEEKDAY}{_NAME} +{_DAY}(?P<gap> ){_CLOCK}{_ZONE} {_LONG_YEAR}",  # as the Unix command date prints it
+    rf"{_LONG_YEAR}[- /]{_NAME}[- /]{_DAY}{_TIME}",
+    rf"{_LONG_YEAR}年(?P<month>[0-9]{{1,2}})(?P<mark>月){_DAY}日{_TIME}",
+    rf"{_NAME}(?:[- /]|, | de ){_MONTH_YEAR}",
+    rf"{_MONTH_YEAR}[- /]{_NAME}",
+)
 _TOKENS: Final = {
     "YYYY": "%Y", "YY": "%y", "MMMM": "%B", "MONTH": "%B", "MMM": "%b", "MON": "%b", "HH24": "%H", "HH12": "%I",
     "HH": "%H", "MI": "%M", "MM": "%m", "M": "%m", "DD": "%d", "D": "%d", "SS": "%S", "AM": "%p", "PM": "%p",
 }  # fmt: skip
-_ORDERS: Final = {"dmy": "%d/%m/%Y", "dayfirst": "%d/%m/%Y", "mdy": "%m/%d/%Y", "monthfirst": "%m/%d/%Y"}
 _LENGTH_MAX: Final = 64
+_FIRST_YEAR: Final = re.compile("(.+) from ([12][0-9]{3})").fullmatch
+_SERIAL: Final = re.compile(r"[1-9][0-9]{2,4}(?:\.[0-9]+)?").fullmatch
+SERIALS: Final = "excel"
+"""The value of ``date_format`` for the numbers of days with which spreadsheets store dates."""
 
 Converter = Callable[[str], str | None]
 """Returns the ISO text for a cell, or None if it is not a date of this format."""
@@ -51,6 +88,7 @@ TIMESTAMP: Final = "timestamp"
 DATE: Final = "date"
 DAY_FIRST: Final = "dmy"
 MONTH_FIRST: Final = "mdy"
+_ORDERS: Final = {DAY_FIRST: DAY_FIRST, "dayfirst": DAY_FIRST, MONTH_FIRST: MONTH_FIRST, "monthfirst": MONTH_FIRST}
 
 
 class TimeForm(NamedTuple):
@@ -68,7 +106,14 @@ class TimeForm(NamedTuple):
 @lru_cache(maxsize=16)
 def converter(pattern: str) -> Converter | None:
     """Return the function for a value of the option ``date_format``, or None if the value is invalid."""
-    form = _ORDERS.get(re.sub("[ _-]", "", pattern.lower()), pattern)
+    if pattern.lower() == SERIALS:
+        return _by_serial
+    if found := _FIRST_YEAR(pattern):
+        inner = converter(found[1])
+        return inner and partial(_in_century, convert=inner, first_year=int(found[2]))
+    if given := _ORDERS.get(re.sub("[ _-]", "", pattern.lower())):
+        return lru_cache(maxsize=4096)(partial(_in_any_spelling, order=given))
+    form = pattern
     if "%" not in form:
         form = re.sub("(?i)(?<=H:)MM", "MI", form)
         form = re.sub("(?i)" + "|".join(_TOKENS), lambda found: _TOKENS[found[0].upper()], form)
@@ -90,6 +135,28 @@ def _by_order(cell: str, *, order: str) -> str | None:
     return as_iso(cell, order) if _YEAR_LAST(cell) else None
 
 
+def _in_any_spelling(cell: str, *, order: str) -> str | None:
+    parts = parts_of(cell.strip()) or {}
+    is_local_date = "year" in parts and ("zone" not in parts or "first" in parts)
+    return as_iso(cell, order, is_uniform=True) if is_local_date else None
+
+
+def _in_century(cell: str, *, convert: Converter, first_year: int) -> str | None:
+    """Convert a date, and move a year that has two digits into the hundred years that begin with ``first_year``."""
+    iso = convert(cell)
+    if iso is None or iso[:4] in cell:
+        return iso
+    year = first_year + (int(iso[:4]) - first_year) % 100
+    return f"{year}{iso[4:]}"
+
+
+def _by_serial(cell: str) -> str | None:
+    if not _SERIAL(cell.strip()):
+        return None
+    time = datetime(1899, 12, 30) + timedelta(seconds=round(float(cell) * 86_400))
+    return time.isoformat() if "." in cell else time.date().isoformat()
+
+
 def _by_pattern(cell: str, *, form: str) -> str | None:
     for one in dict.fromkeys([form, form.replace("%b", "%B"), form.replace("%B", "%b")]):
         with suppress(ValueError):
@@ -98,14 +165,30 @@ def _by_pattern(cell: str, *, form: str) -> str | None:
     return None
 
 
+@cache
+def _patterns_with_words() -> list[re.Pattern[str]]:
+    return [re.compile(pattern, re.IGNORECASE) for pattern in _WITH_WORDS]
+
+
+def month_number(name: str) -> int | None:
+    return _MONTH_NUMBERS.get(name.lower())
+
+
+def offset_of(zone: str) -> str:
+    """Return the part ``zone`` of a time as ISO 8601 writes it."""
+    return _ZONES.get(zone.strip().upper(), zone.strip())
+
+
 def parts_of(cell: str) -> dict[str, str] | None:
     """Return the parts that a date or a time has, by their names. Return None for any other cell.
 
-    The ranges of the numbers are not checked.
+    The ranges of the numbers are not checked. A month such as ``Jan 2026`` has no day.
     """
     if len(cell) > _LENGTH_MAX:
         return None
-    found = _YEAR_FIRST(cell) or _YEAR_LAST(cell) or _ONLY_CLOCK(cell) or _DAY_AND_NAME(cell) or _NAME_AND_DAY(cell)
+    found = _YEAR_FIRST(cell) or _YEAR_LAST(cell) or _ONLY_CLOCK(cell)
+    if found is None and _HAS_DIGIT(cell):
+        found = next(filter(None, (pattern.fullmatch(cell) for pattern in _patterns_with_words())), None)
     if found is None:
         return None
     parts = {name: part for name, part in found.groupdict().items() if part}
@@ -127,7 +210,7 @@ def as_iso(cell: str, order: str = "", *, is_uniform: bool = False, in_utc: bool
     clock = _clock(parts) if "hour" in parts else ""
     if day is None or clock is None:
         return None
-    zone = parts.get("zone", "").strip().upper().replace("UTC", "Z").replace("GMT", "Z")
+    zone = offset_of(parts.get("zone", ""))
     gap = "T" if "T" in parts.get("gap", "").upper() else " "
     text = f"{day}{gap}{clock}{zone}" if clock else day
     try:
@@ -150,7 +233,7 @@ def _date(parts: dict[str, str], order: str) -> str | None:
     if len(parts["year"]) == 2:
         year += 1900 if year > 68 else 2000  # as strptime reads %y
     if "name" in parts:
-        month, day = str(_MONTH_NUMBERS[parts["name"].lower()]), parts["day"]
+        month, day = str(_MONTH_NUMBERS[parts["name"].lower()]), parts.get("day", "1")
     elif "month" in parts:
         month, day = parts["month"], parts["day"]
     elif order == DAY_FIRST:
@@ -167,7 +250,7 @@ def _clock(parts: dict[str, str]) -> str | None:
     if parts["minute"] > "59" or seconds[1:3] > "59":
         return None
     if "half" in parts:
-        hour = hour % 12 + (12 if parts["half"].upper() == "PM" else 0)
+        hour = hour % 12 + (12 if parts["half"].upper() == "P" else 0)
     return f"{hour:02}:{parts['minute']}{seconds}"
 
 
@@ -178,7 +261,12 @@ def suggestions(example: str, orders: list[str]) -> list[str]:
         form = re.sub("[A-Za-z]+", lambda name: "MON" if len(name[0]) == 3 else "MONTH", example)
         return [re.sub("[0-9]+", "DD", re.sub("[0-9]+$", lambda year: "Y" * len(year[0]), form))]
     starts = [("DD", "MM") if order == DAY_FIRST else ("MM", "DD") for order in orders]
-    return [found["mark"].join([*start, "Y" * len(found["year"])]) for start in starts]
+    forms = [found["mark"].join([*start, "Y" * len(found["year"])]) for start in starts]
+    may_start_with_year = len(found["first"]) == len(found["year"]) and 1 <= int(found["year"]) <= 31
+    if may_start_with_year and DAY_FIRST in orders and "hour" not in (parts_of(example) or ()):
+        year_first = found["mark"].join(["YY", "MM", "DD"])
+        forms.insert(0 if found["mark"] == "-" and len(forms) == 1 else len(forms), year_first)
+    return forms
 
 
 def form_of(pattern: str, example: str) -> TimeForm:

@@ -14,8 +14,12 @@ NULL_MARKERS: Final = frozenset(
     {"NA", "N/A", "n/a", "NULL", "null", "Null", "\\N", "#N/A", "#NV", "NaN", "nan", "None"}
 )
 """The cells of a file that mean NULL in a column of numbers, booleans or dates."""
-DASHES: Final = frozenset({"-", "–", "—", "--", "n.a.", "N.A."})
-"""These mean NULL in the same columns, unless KVQL has written the file."""
+GAP_MARKERS: Final = frozenset({
+    "-", "–", "—", "--", "---", "'-", "?", ".", "..", "...", "…", ":", "**",
+    "na", "Na", "N/a", "n.a.", "N.A.", "n.a", "(NA)", "<NA>", "NAN", "NaT", "n.d.", "n/d", "N/D", "k.A.",
+})  # fmt: skip
+"""These mean NULL in the same columns, unless KVQL has written the file. SAS and Stata write a dot, the World Bank two
+dots, and Eurostat a colon."""
 
 _SUM: Final = lazy_pattern(r"(?i)(?:value)?\s*([-+*/%])=?\s*(\d[\d_.]*)")
 _CALCULATION: Final = lazy_pattern(

@@ -12,10 +12,12 @@ from kvql.files.options import Options
 from kvql.files.readers.blocks import Row, as_columns, is_blank, length
 from kvql.language.names import KEY
 from kvql.values.date_texts import parts_of
-from kvql.values.texts import DASHES, NULL_MARKERS
+from kvql.values.texts import GAP_MARKERS, NULL_MARKERS
 
 SAMPLE_ROWS: Final = 100
 _TITLE_ROWS_MAX: Final = 50
+_MARKERS: Final = (NULL_MARKERS | GAP_MARKERS) - {"None", "Na", "na"}
+"""The markers of NULL that are unlikely to be the name of a column."""
 _SHAPES: Final = re.compile(
     r"\s*(?:(?P<date>\d{1,4}[-/.]\d\d?[-/.]\d{1,4}(?:[ T][\d:.+Z-]+)?)|(?P<number>[-+]?[.,]?\d[\d.,]*(?:[eE][-+]?\d+)?)"
     r"|(?P<boolean>(?i:true|false))|(?P<address>\S+@\S+\.\w+|https?://\S+))\s*"
@@ -56,7 +58,7 @@ def is_header(first: Row, below: Sequence[Row]) -> bool:
         shapes = Counter(filter(None, map(shape, column))).most_common(1)
         own = shape(cell)
         if shapes and shapes[0][0] != "text" and own:
-            if own != shapes[0][0] and cell.strip().upper() not in ("NA", "NULL", "\\N", "#N/A", "N/A", *DASHES):
+            if own != shapes[0][0] and cell.strip() not in _MARKERS:
                 return True
             alike = True
         elif _is_formatted(cell) and any(map(_is_formatted, column)):
@@ -182,7 +184,7 @@ def is_second_header(row: Row, below: Sequence[Row]) -> bool:
     """Return whether a row has texts and nothing else above the columns of numbers, as a row of units has."""
     shapes = _usual_shapes(below[:20], len(row.cells))
     cells = [cell for cell, usual in zip(row.cells, shapes, strict=True) if usual not in ("text", "")]
-    words = [cell for cell in cells if not is_blank(cell) and cell.strip() not in (*NULL_MARKERS, "-", "?")]
+    words = [cell for cell in cells if not is_blank(cell) and cell.strip() not in (*NULL_MARKERS, *GAP_MARKERS)]
     are_words = all(shape(cell) == "text" and not re.match(r"\W*[0-9]", cell) for cell in words)
     return "number" in shapes and bool(words) and are_words
 

@@ -37,6 +37,7 @@ from kvql.files.pages import (
     value_of,
 )
 from kvql.files.readers import uniform_rows
+from kvql.files.readers.json_comments import without_comments
 from kvql.files.readers.json_scan import Scanner
 from kvql.files.readers.json_shape import Layout, Shape, has_lines, shape_of
 from kvql.files.readers.json_tables import Arrays, transposed
@@ -129,7 +130,7 @@ class JsonRows:
             yield self._text
             return
         with self._source.open(counts=counts) as file:
-            yield from texts.decoded(file, self._options.encoding, has_options=True)
+            yield from without_comments(texts.decoded(file, self._options.encoding, has_options=True))
 
     def _find_shape(
         self, chunks: Callable[[], Iterator[str]], key_names: Collection[str], is_named_lines: bool

@@ -13,6 +13,7 @@ from kvql.files.hints import add_option
 from kvql.files.options import Options
 from kvql.files.pages import ABSENT, Findings
 from kvql.files.readers.blocks import Block, Row
+from kvql.files.types.date_doubts import unclear_spelling
 from kvql.files.types.times import Times, TimeSurvey, note_unused_formats
 from kvql.files.undecided import Undecided
 from kvql.language.names import KEY, short
@@ -65,7 +66,7 @@ class MemberTimes:
         count = 0
         given = self._given(name)
         for text in filter(None, (_text(member) for member in members if member is not ABSENT)):
-            if date_texts.parts_of(text) or (given and given(text)):
+            if date_texts.parts_of(text) or unclear_spelling(text) or (given and given(text)):
                 self._surveys[name] = TimeSurvey()
                 return
             if (count := count + 1) == _SAMPLE_ROWS:

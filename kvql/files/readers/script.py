@@ -32,7 +32,8 @@ _Write = ast.Put | ast.Upsert | ast.Insert
 def statements(source: Source, options: Options, target: Target, reject: Reject) -> Iterator[Statement]:
     """Yield the statements. If the script is an export, first give ``target`` the definition of its namespace."""
     with source.open() as file:
-        chunks, start = iter(texts.script(file, options.encoding, has_options=True)), ""
+        chunks = iter(texts.script(file, options.encoding, has_options=True))
+        start = ""
         for chunk in chunks:
             start += chunk
             if "\n" in chunk or len(start) > ROW_LENGTH_MAX:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from array import array
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, NamedTuple, Protocol
@@ -14,7 +15,7 @@ from kvql.files import formulas
 from kvql.files.hints import add_option, with_option
 from kvql.files.options import ALIGNED, TEXT_CELLS, Options, Placement
 from kvql.files.pages import COLUMNS_MAX, HEADER_HINT, Findings, Origin, is_code_fence
-from kvql.files.readers import header, totals
+from kvql.files.readers import footnotes, header, totals
 from kvql.files.readers.blocks import EMPTY_TEXT, Block, Row, is_blank, length
 from kvql.files.readers.delimited import Delimited
 from kvql.files.readers.dialects import RULER
@@ -104,6 +105,8 @@ class Table:
         """For each reason, the number of rows that are left out, and the line of the first one."""
         self._total: int | None = None
         """The number of rows above a row of totals that is left out."""
+        self._notes_line: int | None = None
+        """The line at which the notes below the table begin."""
         findings.options |= {"header": heads if heads > 1 else bool(heads), "skip": first.line - 1}
         if options.header is None and not heads and options.placement is None and not options.names:
             message = f"line {first.line} looks like data, so the columns are called {listed(self.names[:3])}"
@@ -194,13 +197,15 @@ class Table:
         self._left_out, done = {}, 0
         self._empty_lines = []
         for whole in self._grid.blocks(self._first_line, self._widths, size):
-            block = self._data(whole)
+            block = self._without_notes(self._data(whole))
             yield self._without_total(block, done)
             done += len(block)
 
     def first_blocks(self, size: int) -> Iterator[Block]:
         """Yield the same blocks for the first time, and then add the notices. The last rows decide about totals."""
-        first, held, done = None, None, 0
+        first: Block | None = None
+        held: Block | None = None
+        done = 0
         doubts = _doubts_of_copy(self._options)
         for block in self.blocks(size):
             doubts = [doubt for doubt in doubts if not self._has_noted(doubt, block)]
@@ -214,12 +219,31 @@ class Table:
             held = block
         if held is not None:
             if not self._options.totals:
+                self._look_for_notes(held)
+                held = self._without_notes(held)
+            if not self._options.totals and len(held):
                 self._look_for_totals(first or held, held, done, size)
             yield self._without_total(held, done)
         self._grid.note()
         for reason, (count, line) in self._left_out.items():
             verb = reason.format(*(("s", "was") if count == 1 else ("", "were")))
             self._findings.note(f"{counted(count, 'row')} {verb} skipped, {'first ' * (count > 1)}on line {line}")
+
+    def _look_for_notes(self, last: Block) -> None:
+        is_exact = self._options.placement is not None or self.names[0] == KEY  # COPY and exports have only data
+        if self.width > 1 and not is_exact and (row := footnotes.first_note(last)):
+            self._notes_line = row.line
+            message = f"skipped the notes below the table, from line {row.line} on: {self._shown(row)}"
+            self._findings.warn(message, "if they are data, " + add_option("totals", True))
+
+    def _without_notes(self, block: Block) -> Block:
+        line = self._notes_line
+        if line is None:
+            return block
+        count = bisect_left(range(len(block)), line, key=lambda at: block.row(at).line)
+        data = block.only(range(count))
+        data.failed = [row for row in block.failed if row.line < line]
+        return data
 
     def _look_for_totals(self, first: Block, last: Block, done: int, size: int) -> None:
         """Raise an error if a row is a total, unless the option ``totals`` says what to do with it."""
@@ -318,9 +342,9 @@ class Table:
 
     def failed(self, block: Block) -> list[tuple[Origin, Error]]:
         """Return the rows of a block that cannot be read."""
-        return [(self.origin(row), self._failure(row)) for row in block.failed if not is_code_fence(row.text)]
+        return [(self.origin(row), self._failure(row, block)) for row in block.failed if not is_code_fence(row.text)]
 
-    def _failure(self, row: Row) -> Error:
+    def _failure(self, row: Row, block: Block) -> Error:
         if row.error and self._options.cells:
             return errors.error(_BAD_COPY, row.error)
         if self._reports_rows and not row.error and not self._options.cells:
@@ -339,6 +363,8 @@ class Table:
                 hint += "; if the header is missing its first cell, " + add_option("row_names", True)
             if header.are_names(row.cells):
                 hint += "; if this line is the header, " + add_option("skip", row.line - 1)
+        if not self._options.cells and footnotes.may_be_note(row, block):
+            hint = "the line may be a note below the table"  # the caller says how to skip it
         if mark := re.match("#|//|%|--", row.text):
             hint = "if it is a comment, " + add_option("comment", mark[0]) + "; otherwise, " + hint
         if self._options.cells and self._options.placement is not None:

@@ -77,7 +77,8 @@ def check(
         message = f"line {last.row(bare).line} looks like a total, but is read as a row: {shorten(last.row(bare).text)}"
         findings.warn(message, "to skip it, " + add_option("totals", False))
     if suspects:
-        row, more = suspects[min(suspects)], len(suspects) - 1
+        row = suspects[min(suspects)]
+        more = len(suspects) - 1
         message = f"line {row.line} is read as a row, because it isn't the sum of other rows: {shorten(row.text)}"
         message += f"; so {'is' if more == 1 else 'are'} {counted(more, 'later row')}" * bool(more)
         findings.note(message, "to skip totals, " + add_option("totals", False))
@@ -92,7 +93,8 @@ def _amounts(cells: Sequence[str]) -> list[int]:
 
 def _agreeing(blocks: Iterator[Block], width: int, columns: Sequence[int]) -> Row | None:
     """Return a labelled row that has the sum of the rows next to it, up to the next label, or of all other rows."""
-    run, whole = _Sums(columns), _Sums(columns)
+    run = _Sums(columns)
+    whole = _Sums(columns)
     first = previous = None
     for block in blocks:
         cells = {at: block.column(at) for at in columns}
@@ -106,7 +108,9 @@ def _agreeing(blocks: Iterator[Block], width: int, columns: Sequence[int]) -> Ro
                     return previous
                 if run.matches(row.cells) or whole.matches(row.cells):
                     return row
-                first, previous, run = first or row, row, _Sums(columns)
+                first = first or row
+                previous = row
+                run = _Sums(columns)
             start = end + 1
     if previous is not None and run.matches(previous.cells):
         return previous
@@ -121,7 +125,8 @@ def unlabelled(last: Block, width: int, done: int, blocks: Callable[[], Iterator
     columns = [column for column, cell in enumerate(cells) if not (is_blank(cell) or _is_loose_label(cell))]
     if not columns or 0 in columns or done + at < 2 or not all(_is_amount(cells[one]) for one in columns):
         return None
-    sums, count = _Sums(columns[:_COLUMNS_MAX]), done + at
+    sums = _Sums(columns[:_COLUMNS_MAX])
+    count = done + at
     for block in blocks():
         some = block if len(block) <= count else block.only(range(count))
         sums.add({column: some.joined(column) for column in columns[:_COLUMNS_MAX]}, len(some))
@@ -150,7 +155,8 @@ class _Sums:
 
     def matches(self, cells: Sequence[str]) -> int:
         """Return how many cells of a row are the sum of their column."""
-        amounts, matches = _amounts(cells), set()
+        amounts = _amounts(cells)
+        matches = set()
         for (at, mark), found in self._sums.items():
             for total in _numbers(cells[at], mark) if at in amounts else ():
                 # each of the rows may have been rounded

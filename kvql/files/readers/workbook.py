@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import inspect
 import re
+import struct
 import zipfile
 import zlib
 from collections.abc import Iterator
@@ -22,9 +23,9 @@ from kvql.files.formats import OLD_WORKBOOK
 from kvql.files.hints import add_option, with_option
 from kvql.files.options import Options
 from kvql.files.pages import ROWS_MAX, Findings
+from kvql.files.readers import ods_cells, xls_cells, xlsx_cells
 from kvql.files.readers.blocks import EMPTY_TEXT, Block, Row, SheetText, block_of
 from kvql.files.readers.header import SAMPLE_ROWS
-from kvql.files.readers.xlsx_cells import duration_text, exact_cells
 from kvql.files.source import Source
 from kvql.language.names import listed
 from kvql.support.packages import install_hint
@@ -42,6 +43,12 @@ _CELL: Final = re.compile(
 _ROW: Final = re.compile(rb"""\br\s*=\s*["']([0-9]{1,10})""")
 _OF_ODS: Final = re.compile(rb"<(/?)(?:\w+:)?(table|table-row|(?:covered-)?table-cell)(\s[^<>]*)?>")
 _FRACTION: Final = re.compile("-?[0-9]+[.,][0-9]+(?:[eE][-+]?[0-9]+)?")
+_MAY_BE_DATA: Final = re.compile("(?i)notes?|sources?|info(?:rmation)?|index|descriptions?|definitions|legend")
+_NOTES: Final = re.compile(
+    rf"{_MAY_BE_DATA.pattern}|read[ _]?me|about|cover(?:[ _](?:sheet|page))?|(?:table of )?contents|meta[ _]?data"
+    "|instructions|introduction|disclaimer|footnotes|methodology|hinweise|impressum"
+)
+"""Matches the names of sheets that explain the data in other sheets."""
 _REPEATED: Final = re.compile(rb"""-repeated\s*=\s*["']([0-9]{1,18})""")
 
 
@@ -71,11 +78,11 @@ class Sheet:
                 shown = [one.name for one in book.sheets_metadata if one.visible == calamine.SheetVisibleEnum.Visible]
                 wanted = [name for name in names if name in shown] or names
                 chosen = wanted if options.sheet is None else [_named(options, names)]
-                has_merged = is_old or not _is_open_document(path)  # the package finds no merged cells in .ods
-                sheets = (_load(book, name, with_merged=has_merged) for name in chosen)
-                self._sheet = next((sheet for sheet in sheets if sheet.height), None)
+                all_names = book.sheet_names
+                is_open_document = not is_old and _is_open_document(path)
+                has_merged = not is_open_document  # the package finds no merged cells in .ods
+                self._sheet, other = _choose(_load(book, name, with_merged=has_merged) for name in chosen)
                 merged = self._sheet.merged_cell_ranges if self._sheet and has_merged else None
-                other = next((sheet.name for sheet in sheets if sheet.height > 1), None)
         except calamine.CalamineError as e:
             error = _damaged(source, e)
             error.hint = "if the workbook is password-protected, save a copy without the password" if is_old else None
@@ -86,11 +93,16 @@ class Sheet:
         """The first row in which a merged cell was repeated, and the first in which one was not."""
         self._exact: dict[int, dict[int, str]] = {}
         """By line and column, the cells that the package doesn't return as they are stored."""
-        if self._sheet is not None and has_merged and not is_old:
-            try:
-                self._exact, findings.is_export = exact_cells(path, self._sheet.name, self._mark, source.check)
-            except (ParseError, LookupError, ValueError) as e:
-                raise _damaged(source, e) from None
+        try:
+            if self._sheet is not None and is_old:
+                self._exact = xls_cells.exact_cells(path, all_names.index(self._sheet.name))
+            elif self._sheet is not None and is_open_document:
+                self._exact = ods_cells.exact_cells(path, self._sheet.name, source.check)
+            elif self._sheet is not None:
+                found = xlsx_cells.exact_cells(path, self._sheet.name, self._mark, source.check)
+                self._exact, findings.is_export = found
+        except (ParseError, LookupError, ValueError, struct.error) as e:
+            raise _damaged(source, e) from None
         self.sample = list(islice(self._rows(1 + (options.skip or 0)), SAMPLE_ROWS))
         if self._sheet is not None:
             findings.options["sheet"] = name = self._sheet.name
@@ -109,7 +121,8 @@ class Sheet:
         merged, current = self._merged[::-1], dict[int, tuple[int, int, Any]]()
         # The package leaves out the empty rows and columns around the data, which may have uncalculated formulas.
         columns = [at for cells in self._exact.values() for at in cells]
-        left, right = min([start[1], *columns]), max([start[1] + width - 1, *columns]) + 1
+        left = min([start[1], *columns])
+        right = max([start[1] + width - 1, *columns]) + 1
         last_line = max(self._exact, default=0)
         for line, given in enumerate(chain(rows, repeat(None)), 1):
             if given is None and line > last_line:
@@ -160,6 +173,26 @@ class Sheet:
             self._findings.note(message, "to repeat the value in every row, " + add_option("merged", True))
 
 
+def _choose(sheets: Iterator[CalamineSheet]) -> tuple[CalamineSheet | None, str | None]:
+    """Return the first sheet with data, and the name of another one. Notes are only read if there is nothing else."""
+    notes = None
+    for sheet in sheets:
+        if sheet.height and not _has_only_notes(sheet):
+            others = (other.name for other in sheets if other.height > 1 and not _has_only_notes(other))
+            return sheet, next(others, None)
+        if sheet.height and notes is None:
+            notes = sheet
+    return notes, None
+
+
+def _has_only_notes(sheet: CalamineSheet) -> bool:
+    """Return whether a sheet describes the workbook: its name says so, and it has a few texts but no table."""
+    if sheet.height > SAMPLE_ROWS or not _NOTES.fullmatch(sheet.name.strip()):
+        return False
+    rows = [[cell for cell in row if cell != ""] for row in sheet.to_python()]
+    return max(map(len, rows)) == 1 or (sheet.width <= 2 and not _MAY_BE_DATA.fullmatch(sheet.name.strip()))
+
+
 def _is_open_document(path: str) -> bool:
     with zipfile.ZipFile(path) as archive:
         return "xl/workbook.xml" not in map(str.lower, archive.namelist())
@@ -179,7 +212,7 @@ def _text(value: Any, mark: str) -> str:
     if isinstance(value, datetime | date | time):
         return value.isoformat()
     if isinstance(value, timedelta):
-        return duration_text(value)
+        return xlsx_cells.duration_text(value)
     return display(value)
 
 
@@ -226,7 +259,11 @@ def _check_size(path: str, source: Source) -> None:
 
 def _measure(archive: zipfile.ZipFile, part: zipfile.ZipInfo, source: Source) -> int:
     """Return the number of cells from A1 to the last row and column with a value."""
-    letters, last_row, any_row, unplaced, rest = {b"A"}, 0, 0, 0, b""
+    letters = {b"A"}
+    last_row = 0
+    any_row = 0
+    unplaced = 0
+    rest = b""
     with archive.open(part) as file:
         while text := rest + (data := file.read(1 << 20)):
             source.count(0)

@@ -137,14 +137,22 @@ class _Book:
                 return duration_text(duration)
             time = (datetime(1904, 1, 1) if self._is_1904 else datetime(1899, 12, 30)) + duration
             return time.isoformat().removesuffix("T00:00:00")
-        if (pattern := _code_of(code)) and number.is_integer() and number >= 0:
-            digits = iter(f"{number:.0f}".zfill(pattern.count("0")))
-            text = "".join([next(digits) if one == "0" else one for one in pattern]) + "".join(digits)
-            return SheetText(text) if text[0] == "0" or not text.isdigit() else None
+        if _code_of(code):
+            return code_text(number, code)
         # Programs write 17 digits to identify a float. Fewer, or a whole number, are the digits that were meant.
         digit_count = sum(map(str.isdigit, value))
         is_meant = value.lstrip("-").isdigit() or (abs(number) >= 1e12 and digit_count <= 16)
         return value.replace(".", self._mark) if is_meant or self.is_export else None
+
+
+def code_text(number: float, code: str) -> str | None:
+    """Return a number as a format such as ``00000`` shows it, or None if that adds neither zeros nor separators."""
+    pattern = _code_of(code)
+    if not pattern or not float(number).is_integer() or number < 0:
+        return None
+    digits = iter(f"{number:.0f}".zfill(pattern.count("0")))
+    text = "".join([next(digits) if one == "0" else one for one in pattern]) + "".join(digits)
+    return SheetText(text) if text[0] == "0" or not text.isdigit() else None
 
 
 def _time_letters(code: str) -> set[str]:

@@ -67,6 +67,8 @@ class Reading(NamedTuple):
     """Whether the type is that of a declared column. Then JSON need not be an object or an array."""
     date_hint: str = ""
     """The hint for dates that cannot be converted, if the column shows one."""
+    measure: str = ""
+    """A suffix such as ``kg``, which is dropped because the option ``types`` asks for numbers."""
 
 
 def _keeps(reading: Reading, types: set[Type]) -> bool:
@@ -211,7 +213,8 @@ class Column:
             elif kind in _NUMBERS and self._is_exact and not self._has_own_decimal:
                 out = _exact_number(text, kind)
             elif kind in _NUMBERS:
-                out = numbers.as_json(numbers.without_unit(text)[0], self.reading.mark)
+                bare = self._without_measure(text)
+                out = numbers.as_json(numbers.without_unit(bare)[0], self.reading.mark)
                 if out is not None and kind is Type.INTEGER and not out.lstrip("-").isdigit():
                     number = Decimal(out)
                     out = str(int(number)) if number == number.to_integral_value() else None
@@ -235,6 +238,12 @@ class Column:
         if self._is_exact and (not text or text in NULL_MARKERS):
             hint = f"if this value means NULL, add the option NULL {quote(text)}"
         return errors.error(errors.BAD_CAST, message, hint=hint)
+
+    def _without_measure(self, text: str) -> str:
+        if not self.reading.measure or self.reading.is_declared:
+            return text
+        number, unit = numbers.without_measure(text)
+        return number if unit == self.reading.measure else text
 
     def values(self, block: Block) -> list[Any]:
         """Return the values of the cells, or errors."""

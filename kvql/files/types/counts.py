@@ -17,7 +17,7 @@ from kvql.files.readers.blocks import EMPTY_TEXT, Block, SheetText, Uncalculated
 from kvql.files.types import numbers
 from kvql.files.types.numbers import SPACES, Spelling
 from kvql.values import Json, date_texts
-from kvql.values.texts import DASHES, NULL_MARKERS, shorten
+from kvql.values.texts import GAP_MARKERS, NULL_MARKERS, shorten
 
 TEXT: Final = "text"
 MISSING: Final = "missing"
@@ -37,6 +37,8 @@ they don't show that a column is text."""
 _is_code: Final = re.compile(r"0[0-9]+|[0-9]+(?:[- /][0-9]+){2,}").fullmatch
 _is_identifier: Final = re.compile(r"[A-Z][-A-Z0-9./ ]*[0-9][A-Z]?|[0-9]+[AC-FH-JLN-SU-Z]").fullmatch
 """Matches cells such as ``PC 17599`` and ``85123A``, but not ``12K`` or ``5 kg``."""
+_is_date: Final = re.compile(r"[0-9]{1,2}/[0-9]{1,2}/[0-9]{4}|[0-9]{4}-[0-9]{2}-[0-9]{2}").fullmatch
+_is_abbreviated: Final = re.compile(r"(?:[$€£][0-9]+(?:\.[0-9]+)?|[0-9]+\.[0-9]+) ?(?:[kKMB]|bn|[mb]illion)").fullmatch
 _has_four_digits: Final = re.compile("[0-9]{4}").search
 ODD_CELLS_MAX: Final = 8
 _BY_DIGITS: Final = re.compile(r"\s*[\[{]|.*[0-9][eE][-+]?[0-9]{3}").match
@@ -63,7 +65,7 @@ class Rules:
         self.options = options
         self.convert = date_texts.converter(options.date_format or "")
         self.nulls = options.null or frozenset()
-        markers = NULL_MARKERS if is_export else NULL_MARKERS | DASHES
+        markers = NULL_MARKERS if is_export else NULL_MARKERS | GAP_MARKERS
         self.markers = markers if options.null is None or any(options.null) else frozenset[str]()
         self.needs_digits = self.convert is not None or any(map(str.isdigit, "".join(self.nulls)))
 
@@ -100,10 +102,19 @@ class Counts:
     has_codes: bool = False
     """Whether a cell is like ``00601``."""
     identifiers: int = 0
+    dates: int = 0
+    """The number of cells that are text, and look like ``2/12/2013``."""
+    measures: Counter[str] = field(default_factory=Counter)
+    """The numbers of cells such as ``5 kg``, by their unit. The unit is empty for cells such as ``1.2M``."""
+    measured: set[Spelling | None] = field(default_factory=set)
+    """The spellings of the numbers in these cells."""
+    has_single_digits: bool = False
     has_long_integers: bool = False
     """Whether a number of 1,000 or more has no separator."""
     has_native_cells: bool = False
     """Whether a sheet stores some cells as numbers, booleans or dates."""
+    has_native_fractions: bool = False
+    """Whether some of these have a fraction, which KVQL spells with a point."""
     uncalculated: str = ""
     """The name of the first cell of a sheet with a formula but no result."""
 
@@ -118,6 +129,13 @@ class Counts:
     @property
     def spellings(self) -> set[Spelling]:
         return {sort for sort in self.of if isinstance(sort, Spelling)}
+
+    @property
+    def measure(self) -> str:
+        """The suffix of the cells such as ``5 kg``, if they all have the same one, and their numbers are clear."""
+        proves_point = not self.measured.isdisjoint({Spelling.POINT, Spelling.COMMAS})
+        is_clear = proves_point or self.measured <= {Spelling.WHOLE} or self.rules.options.decimal is not None
+        return next(iter(self.measures)) if is_clear and len(self.measures) == 1 else ""
 
     def count(self, sorts: Iterable[Hashable]) -> int:
         return sum([self.of[sort] for sort in sorts if sort in self.of])
@@ -149,9 +167,9 @@ class Counts:
                 self.of[sort] += count
                 if sort is Spelling.WHOLE:
                     self.has_long_integers |= _has_four_digits(cell) is not None
+                    self.has_single_digits |= len(cell) == 1
                 elif sort == TEXT:
-                    self.has_codes |= _is_code(cell.strip(SPACES)) is not None
-                    self.identifiers += count * (_is_identifier(cell) is not None)
+                    self._count_text(cell.strip(SPACES), count)
                 has_odd_cells |= sort in (TEXT, PLACEHOLDER)
                 if sort not in self.examples or (unit is not None and unit not in self.units):
                     new.add(found)
@@ -161,6 +179,22 @@ class Counts:
             self._find_examples(block, at, file, new)
         if has_odd_cells and len(self.odd_cells) <= ODD_CELLS_MAX and not self.is_surely_text:
             self._find_odd_cells(block, at, cells)
+
+    def _count_text(self, cell: str, count: int) -> None:
+        if _is_identifier(cell):
+            self.identifiers += count
+        if cell[0] not in "0123456789-$€£":
+            return
+        self.has_codes |= _is_code(cell) is not None
+        if _is_date(cell):
+            self.dates += count
+        elif _is_abbreviated(cell):
+            self.measures[""] += count
+        else:
+            number, unit = numbers.without_measure(cell)
+            if unit:
+                self.measures[unit] += count
+                self.measured.add(numbers.spelling(number))
 
     def _find_odd_cells(self, block: Block, at: int, shapes: Iterable[str]) -> None:
         texts = [shape for shape in shapes if self._sort(shape)[0] in (TEXT, PLACEHOLDER)]
@@ -221,6 +255,7 @@ class Counts:
         """Note the cells of a sheet that are stored as texts, but look like numbers."""
         for row, cell in enumerate(block.column(at)):
             self.has_native_cells |= type(cell) is str and cell != ""
+            self.has_native_fractions |= type(cell) is str and "." in cell
             if type(cell) is SheetText and numbers.spelling(cell.strip(SPACES)):
                 self.stored_as_text = self.stored_as_text or Example(block.row(row).line, cell)
                 whole, _, fraction = cell.strip(SPACES).partition(".")

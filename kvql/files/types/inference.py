@@ -26,6 +26,7 @@ from kvql.files.types.counts import (
     Counts,
     Example,
 )
+from kvql.files.types.date_doubts import may_be_serial
 from kvql.files.types.numbers import Spelling
 from kvql.files.types.separators import Separators, number_sorts
 from kvql.files.types.times import Times, TimeSurvey
@@ -33,7 +34,7 @@ from kvql.files.undecided import Undecided, refusal
 from kvql.language.names import counted, short
 from kvql.result import Notice, WarningNotice
 from kvql.values import Type, date_texts
-from kvql.values.date_texts import TIMESTAMP
+from kvql.values.date_texts import SERIALS, TIMESTAMP
 
 _MARKED: Final = {
     ".": {Spelling.COMMA_THREE},
@@ -140,6 +141,13 @@ class ColumnInference:
             return self._undecided(Undecided(self._name, cause, self._which_mark(), is_spelling=True))
         if self._name.lower() in self._options.as_strings:
             return Reading(Type.TEXT, self._missing())
+        first = self._seen.example(self._seen.spellings)
+        may_be_dates = self._seen.rules.options.date_format != "" and not self._findings.is_export
+        if may_be_dates and may_be_serial(self._name, first.cell):
+            cause = f"{first} may be a date that a spreadsheet has written as a serial number"
+            hint = "to convert such numbers to dates, " + add_option("date_format", SERIALS, self._name)
+            hint += "; to keep them, " + add_option("types", "decimal", self._name)
+            return self._undecided(Undecided(self._name, cause, hint))
         return self._of_numbers(mark)
 
     def _undecided(self, column: Undecided) -> Reading:
@@ -191,9 +199,8 @@ class ColumnInference:
         hint = "to keep the text, " + add_option("types", "text", self._name)
         if unit:
             what = "percent sign" if unit == "%" else f"currency {unit}"
-            message = (
-                f"{self._subject} is read as numbers, without the {what} in cells such as {self._seen.units[unit]}"
-            )
+            example = self._seen.units[unit]
+            message = f"{self._subject} is read as numbers, without the {what} in cells such as {example}"
             self._note("unit", message, hint)
         elif self._seen.stored_as_text:
             message = f"{self._subject} contains text cells that are read as numbers, such as "
@@ -204,9 +211,8 @@ class ColumnInference:
     def as_type(self, kind: Type) -> Reading:
         """Read the cells as a type that the user has chosen. Raise 22P02 if their values are still unclear."""
         if kind in (Type.TEXT, Type.BYTES):
-            return Reading(
-                kind, date=self._seen.rules.convert if kind is Type.TEXT and self._seen.of[CONVERTED] else None
-            )
+            has_dates = kind is Type.TEXT and self._seen.of[CONVERTED] > 0
+            return Reading(kind, date=self._seen.rules.convert if has_dates else None)
         mark = self._separators.mark_of(self._seen)
         is_number = kind in (Type.INTEGER, Type.DECIMAL, Type.FLOAT)
         if is_number and not self._options.cells and (cause := self._separators.doubt_about(self._seen)):
@@ -218,15 +224,18 @@ class ColumnInference:
         date = self._seen.rules.convert or times.convert
         if self._name.lower() in self._options.date_columns and times.form is not None and times.form.kind == TIMESTAMP:
             date = times.days
-        return Reading(kind, self._missing(), mark or ".", date, is_given=True, date_hint=times.hint)
+        hint = times.hint
+        if self._seen.spellings and may_be_serial("date", self._seen.example(self._seen.spellings).cell):
+            hint = "if the numbers are a spreadsheet's serial dates, " + add_option("date_format", SERIALS, self._name)
+        measure = self._seen.measure
+        return Reading(kind, self._missing(), mark or ".", date, is_given=True, date_hint=hint, measure=measure)
 
     def _note_changed_numbers(self, mark: str | None) -> None:
         """Report the signs that COPY takes off the numbers of a column, and the marks whose meaning it guesses."""
         hint = "to accept only plain numbers, add (FORMAT csv)"
         if unit := max(self._seen.units, default=""):
-            message = (
-                f"{self._subject} is read as numbers, without the {unit} in cells such as {self._seen.units[unit]}"
-            )
+            example = self._seen.units[unit]
+            message = f"{self._subject} is read as numbers, without the {unit} in cells such as {example}"
             self._note("unit", message, hint)
         if self._seen.rules.options.decimal is None and (marked := self._seen.spellings & _MARKED[mark or "."]):
             what = "a decimal comma" if mark == "," else "commas as thousands separators"
@@ -246,25 +255,51 @@ class ColumnInference:
         total = self._seen.count(sorts - {PLACEHOLDER})
         spellings = self._seen.spellings - {Spelling.CODE}
         are_integers = spellings <= {Spelling.WHOLE} and not self._seen.has_negative and not any(self._seen.units)
-        has_codes = (
-            self._seen.has_codes
-            or 2 * self._seen.identifiers > self._seen.of[TEXT]
-            or bool(sorts & {PLUS, Spelling.CODE})
-        )
+        has_identifiers = 2 * self._seen.identifiers > self._seen.of[TEXT]
+        has_codes = self._seen.has_codes or has_identifiers or bool(sorts & {PLUS, Spelling.CODE})
+        if spellings and 2 * self._seen.dates >= self._seen.of[TEXT] > 0:
+            cause = f"it has both dates and numbers, such as {self._seen.example(spellings)}"
+            return self._undecided(Undecided(self._name, cause, self._text_hint()))
         if spellings and 2 * self._seen.count(spellings) >= total and not (are_integers and has_codes):
             return self._undecided(self._unclear_numbers(sorts, numeric, mark))
+        if self._is_partly_padded(sorts):
+            cause = f"{self._seen.example({TEXT})} has a leading zero, but other numbers of one digit don't"
+            hint = "if it is a number, " + add_option("types", "integer", self._name) + "; " + self._text_hint()
+            return self._undecided(Undecided(self._name, cause, hint, may_store=True))
+        if 2 * self._seen.measures.total() > total:
+            return self._of_measures()
         for good, what in _OF_SORT.items():
             own = numeric if good is Spelling.WHOLE else {good}
             if 2 * self._seen.count(own) >= total > 0 and sorts - own:
                 cause = self._odd_cells(sorts - own, what)
                 if good == CONVERTED:
-                    hint_for_dates = self._hint_for_odd_cells(list(self._seen.odd_cells))
-                    return self._undecided(Undecided(self._name, cause, hint_for_dates))
+                    hint = self._hint_for_odd_cells(list(self._seen.odd_cells))
+                    return self._undecided(Undecided(self._name, cause, hint))
                 kind = "integer" if good is Spelling.WHOLE and not self._seen.identifiers else None
-                hint = kind and "if it is a number, " + add_option("types", kind, self._name)
-                self._note("code", f"{self._subject} is read as text: {cause}", hint)
+                advice = kind and "if it is a number, " + add_option("types", kind, self._name)
+                self._note("code", f"{self._subject} is read as text: {cause}", advice)
                 break
         return Reading(Type.TEXT)
+
+    def _is_partly_padded(self, sorts: set[Hashable]) -> bool:
+        """Return whether a column has both ``01`` and ``1``. Codes would all have the same length."""
+        cells = self._seen.odd_cells
+        are_padded = bool(cells) and all(len(cell) == 2 and cell.isdecimal() for cell in cells)
+        return sorts == {TEXT, Spelling.WHOLE} and self._seen.has_single_digits and are_padded
+
+    def _of_measures(self) -> Reading:
+        """Cells such as ``5 kg`` can be stored as they are, but ``9 kg`` would sort after ``12 kg``."""
+        hint = join_hints([self._suffix_hint(), self._text_hint()])
+        cause = f"cells such as {self._seen.example({TEXT})} are numbers with a suffix"
+        self._findings.undecided[self._name] = Undecided(self._name, cause, hint, may_store=True)
+        return Reading(Type.TEXT)
+
+    def _suffix_hint(self) -> str:
+        """Offer to drop a suffix, if that turns every cell into a number."""
+        seen = self._seen
+        if not seen.measure or seen.measures.total() < seen.count({TEXT, PLACEHOLDER}):
+            return ""
+        return "to drop the suffix, " + add_option("types", "decimal", self._name)
 
     def _unclear_numbers(self, sorts: set[Hashable], numeric: set[Hashable], mark: str | None) -> Undecided:
         unclear_mark = self._separators.doubt_about(self._seen)
@@ -275,6 +310,8 @@ class ColumnInference:
                 hint = "if it is a number, " + add_option("types", "decimal", self._name) + "; " + self._text_hint()
             elif unclear_mark:
                 hint = also_with(hint, clauses_in(self._which_mark())[:1])
+            elif drop := self._suffix_hint():
+                hint = drop + "; " + hint
             elif self._seen.odd_cells and all(
                 numbers.as_json(numbers.without_unit(one)[0], mark or ".") for one in self._seen.odd_cells
             ):

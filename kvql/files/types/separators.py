@@ -22,8 +22,9 @@ class Separators:
 
     def _proven_marks(self, columns: Sequence[Counts]) -> set[str]:
         """Return the decimal marks that columns of numbers show without doubt."""
-        if not self._delimiter:
-            return {"."}  # the numbers of a sheet have no spelling of their own
+        is_sheet = not self._delimiter
+        if is_sheet and any(seen.has_native_fractions for seen in columns):
+            return {"."}  # this sheet stores its numbers as numbers, so the text "1,2" may be a list
         marks = set()
         for seen in columns:
             sure = {NEEDS[one] for one in seen.spellings & {Spelling.POINT, Spelling.COMMAS, Spelling.COMMA}}
@@ -34,7 +35,7 @@ class Separators:
         if self._delimiter != ";" and marks == {","} and _may_be_list(columns):
             self._has_doubtful_comma = True
             return set()
-        return marks
+        return marks or ({"."} if is_sheet else set())
 
     def mark_of(self, seen: Counts) -> str | None:
         """Return the decimal mark of a column, or None if neither the column nor the file shows it."""

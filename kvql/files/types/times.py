@@ -1,7 +1,7 @@
 """Find out whether a column of texts has dates or times, and whether they sort by time as they are written.
 
 A query shows the cells as they are written, and the server compares them by time. Dates that are stored are converted
-to ISO 8601, which sorts correctly as text. Nothing is guessed: a column of ambiguous dates is undecided.
+to ISO 8601, which sorts correctly as text. A column of ambiguous dates is undecided; ``date_doubts`` says which are.
 """
 
 from __future__ import annotations
@@ -16,14 +16,15 @@ from kvql.files.hints import add_option, join_hints, with_option
 from kvql.files.options import AUTOMATIC, Options
 from kvql.files.pages import Findings
 from kvql.files.readers.blocks import EMPTY_TEXT, Block
+from kvql.files.types.date_doubts import EXCEL_FIRST_YEAR, DateDigits, UnclearDates, unclear_dates
 from kvql.language.names import short
 from kvql.values import TIMES_AS_WRITTEN, date_texts, quote
 from kvql.values.date_texts import DATE, DAY_FIRST, MONTH_FIRST, TIMESTAMP, Converter, TimeForm
-from kvql.values.texts import DASHES, NULL_MARKERS, shorten
+from kvql.values.texts import GAP_MARKERS, NULL_MARKERS, shorten
 
 _ENOUGH: Final = 200
 """So many cells show whether a column has times."""
-_OFFSETS: Final = re.compile(r"(?m):[0-9]{2}[.,0-9]* ?(?:[AP]M ?)?([-+][0-9:]{2,5}) *$").findall
+_OFFSETS: Final = re.compile(r"(?m):[0-9]{2}[.,0-9]* ?(?:[AP][.M]+ ?)?([-+][0-9:]{2,5})(?: [0-9]{4})? *$").findall
 _VERSION: Final = re.compile(r"[0-9]{1,2}\.[0-9]\.[0-9]{2}").fullmatch
 _ABOVE_12: Final = "(?:1[3-9]|[2-9][0-9])[-/.]"
 _CONTRADICTS: Final = {
@@ -128,11 +129,20 @@ def _parts_of(cell: str) -> dict[str, str] | None:
     return parts if 0 < numbers[0] <= 12 and numbers[1] <= 31 else None
 
 
+def _of_unclear_dates(name: str, example: str, dates: UnclearDates) -> Times:
+    convert = date_texts.converter(dates.pattern)
+    hint = "to treat them as strings, " + add_option("date_format", "", name)
+    if convert is not None and convert(example):
+        hint = "if they are months, " + add_option("date_format", dates.pattern, name) + "; " + hint
+    cause = f"in dates such as {shorten(example)}, {dates.reason}"
+    return Times(notice=f"column {short(name)} is read as text: {cause}", hint=hint, is_doubtful=True, cause=cause)
+
+
 class TimeSurvey:
     """Looks at the cells of one column, block by block."""
 
     def __init__(self, nulls: frozenset[str] = frozenset()) -> None:
-        self._nulls = nulls | NULL_MARKERS | DASHES | {"", EMPTY_TEXT}
+        self._nulls = nulls | NULL_MARKERS | GAP_MARKERS | {"", EMPTY_TEXT}
         self._sorts = Counter[str]()
         self._example = ""
         self._year_last_example = ""
@@ -158,6 +168,13 @@ class TimeSurvey:
         self._marks: set[str] = set()
         self._lacks_zeros = False
         self._has_halves = False
+        self._digits = DateDigits()
+        self._needs_digits = False
+        """Whether the shapes of the cells say too little, because the years have two digits or the days are missing."""
+        self._months: set[str] = set()
+        """The names in cells that have no day."""
+        self._has_days = False
+        self._unclear: tuple[str, UnclearDates] | None = None
         self._is_iso = True
         """Whether each date has the spelling of ISO 8601, and no time has AM or PM."""
 
@@ -173,28 +190,22 @@ class TimeSurvey:
             return False
         if not self.is_possible:
             return True
+        if self._has_short_years:
+            return False
         return len(self._orders) < 2 if self._sorts[_YEAR_LAST] else not self._hours
 
     def look_at(self, block: Block, at: int) -> None:
-        if not self._sorts and len(block) > _ENOUGH:  # most columns have other texts, and a few cells show it
-            trial = TimeSurvey(self._nulls)
-            trial._count(Counter(block.only(range(0, len(block), len(block) // (_ENOUGH + 1) or 1)).column(at)))
-            if not trial.is_possible:
-                self._sorts[_OTHER] = len(block)
+        if not self._sorts:
+            self._look_at_sample(block, at)
         if self._sorts.total() > _ENOUGH and not self.is_possible:
             return
         lines = block.joined(at)
         others = self._sorts[_OTHER]
-        if (
-            self._sorts[_YEAR_LAST]
-            and self._orders
-            and (self._orders[1:] or _CONTRADICTS[self._orders[0]]("\n" + lines))
-        ):
+        if self._needs_digits or self._may_change_order(lines):
             self._count(Counter(block.column(at)))
         elif not self._is_as_before(lines, len(block)):
             shapes = block.shapes(at)
-            is_first = not self._sorts[_YEAR_LAST]
-            needs_digits = is_first and any("first" in (date_texts.parts_of(one.strip()) or ()) for one in shapes)
+            needs_digits = any(map(self._depends_on_digits, shapes))
             self._count(Counter(block.column(at)) if needs_digits else shapes)
         if self._sorts[_OTHER] > others and self.is_possible:
             self._find_others(block, at)
@@ -207,6 +218,27 @@ class TimeSurvey:
             self._year_last_example = _first_date(block.column(at), lambda parts: "first" in parts)
         if self.is_possible and self._has_short_years and not self._short_year_example:
             self._short_year_example = _first_date(block.column(at), lambda parts: len(parts.get("year", "")) == 2)
+
+    def _look_at_sample(self, block: Block, at: int) -> None:
+        """Most columns have other texts than dates, and a few cells show it."""
+        step = len(block) // (_ENOUGH + 1) or 1
+        sample = Counter(map(str.strip, block.only(range(0, len(block), step)).column(at)))
+        trial = TimeSurvey(self._nulls)
+        trial._count(sample)
+        self._needs_digits = trial._needs_digits
+        if not trial.is_possible:
+            self._unclear = unclear_dates([cell for cell in sample if cell not in self._nulls])
+            if len(block) > _ENOUGH:
+                self._sorts[_OTHER] = len(block)
+
+    def _may_change_order(self, lines: str) -> bool:
+        if not self._sorts[_YEAR_LAST] or not self._orders:
+            return False
+        return len(self._orders) > 1 or _CONTRADICTS[self._orders[0]]("\n" + lines) is not None
+
+    def _depends_on_digits(self, shape: str) -> bool:
+        parts = date_texts.parts_of(shape.strip()) or {}
+        return len(parts.get("year", "")) == 2 or ("first" in parts and not self._sorts[_YEAR_LAST])
 
     def _is_as_before(self, lines: str, count: int) -> bool:
         """Return whether a block adds nothing, because its cells differ from earlier ones only in their digits."""
@@ -248,6 +280,12 @@ class TimeSurvey:
             self._is_iso &= "half" not in parts
         if "year" not in parts:
             return _CLOCK
+        if "first" in parts or len(parts["year"]) == 2:
+            self._digits.add(parts)
+        if "day" in parts or "first" in parts:
+            self._has_days = True
+        else:
+            self._months.add(parts["name"].lower())
         if "hour" in parts:
             zone = parts.get("zone", "Z")
             self._gaps.add(parts["gap"])
@@ -258,11 +296,12 @@ class TimeSurvey:
             if zone[-1].isdigit():
                 self._has_offsets = True
             else:
-                self._zones.add(_UTC)
+                self._zones.add(date_texts.offset_of(zone).replace("Z", _UTC).replace(":", ""))
         if "month" in parts:
             self._marks.add(parts["mark"])
             self._lacks_zeros |= any(len(parts.get(name, "00")) < 2 for name in ("month", "day", "hour"))
         self._has_short_years |= len(parts["year"]) == 2
+        self._needs_digits = self._has_short_years or bool(self._months)
         self._is_iso &= parts.get("mark") == "-" and len(parts.get("month", "") + parts.get("day", "")) == 4
         return _YEAR_LAST if "first" in parts else _NAMED if "name" in parts else _YEAR_FIRST
 
@@ -274,7 +313,8 @@ class TimeSurvey:
 
     @property
     def has_times(self) -> bool:
-        return bool(self._example) and self.is_possible and not self._are_versions
+        are_codes = len(self._months) == 1 and not self._has_days  # such as DEC-2001 and DEC-2002
+        return bool(self._example) and self.is_possible and not self._are_versions and not are_codes
 
     @property
     def _are_versions(self) -> bool:
@@ -289,10 +329,12 @@ class TimeSurvey:
     def decide(self, name: str, *, is_alone: bool = True) -> Times:
         """Return what to do with the column of this name. ``is_alone`` says that no other column has times."""
         if not self.has_times:
-            return Times()
+            return _of_unclear_dates(name, *self._unclear) if self._unclear else Times()
         if 2 * self._sorts[_CLOCK] > self._sorts.total():
             return self._of_clocks(name)
-        if cause := self._ambiguity():
+        if len(self._orders) > 1 and (series := self._digits.order_of_series()):
+            self._orders = [series]
+        if cause := self._ambiguity(name):
             return self._of_ambiguous_dates(name, cause, None if is_alone else name)
         start = f"column {short(name)} has dates such as {shorten(self._example)}"
         order = self._orders[0] if self._sorts[_YEAR_LAST] else ""
@@ -319,12 +361,13 @@ class TimeSurvey:
         unpadded = self._example if self._lacks_zeros and _with_zeros(self._example) else ""
         return Times(form, cached, notice, is_sorted=is_sorted, unpadded=unpadded)
 
-    def _ambiguity(self) -> str:
+    def _ambiguity(self, name: str) -> str:
         if self._sorts[_YEAR_LAST] and not self._orders:
             return "some begin with the day, and others with the month"
         if self._sorts[_YEAR_LAST] and len(self._orders) > 1:
             return "it is unclear whether the day or the month comes first"
-        return "the years have two digits" if self._has_short_years else ""
+        order = self._orders[0] if self._sorts[_YEAR_LAST] else ""
+        return self._digits.doubt_about_short_years(name, order) if self._has_short_years else ""
 
     def _of_ambiguous_dates(self, name: str, cause: str, scope: str | None) -> Times:
         """Leave the cells as they are, and suggest the values of ``date_format`` that would convert them."""
@@ -332,16 +375,15 @@ class TimeSurvey:
         example = (self._short_year_example if is_order_known else self._year_last_example) or self._example
         forms = [form for form in date_texts.suggestions(example, self._orders) if date_texts.converter(form)]
         spellings = [sort for sort in (_YEAR_FIRST, _YEAR_LAST, _NAMED) if self._sorts[sort]]
-        if len(spellings) > 1:  # date_format only converts a column in which every date matches
-            hint = "the column mixes date formats; convert each format with to_date(text, template)"
-        elif forms:
+        if len(spellings) > 1 or not forms:  # a pattern only converts a column in which every date matches it
+            forms = self._orders if self._sorts[_YEAR_LAST] else [DAY_FIRST]
+        if self._has_short_years and self._digits.has_disputed_years:
+            forms = [f"{form} from {EXCEL_FIRST_YEAR}" for form in forms] + forms
+        if self._orders:
             choices = [with_option("date_format", form, scope, has_verb=form == forms[0]) for form in forms]
             hint = "to convert them, " + join_hints(choices, " or ")
-        elif self._orders:
-            hint = "to convert them, set the date_format option to a pattern that matches them"
         else:
             hint = "use the same day and month order for every date in the column"
-        if len(spellings) > 1 or not forms:
             hint += "; to treat them as strings, " + add_option("date_format", "", scope)
         start = f"column {short(name)} has dates such as {shorten(example)}"
         notice = f"{start}; they are kept as text and do not sort chronologically, because {cause}"

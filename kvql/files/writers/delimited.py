@@ -48,7 +48,8 @@ class Formulas:
         # in a TSV without quotes, a spreadsheet would take the quotes of the text for those of the cell
         if not is_formula(text if dialect.has_quotes else text.lstrip('"')):
             return text
-        self.count, self.first = self.count + 1, self.first or text[:100]
+        self.count += 1
+        self.first = self.first or text[:100]
         return "'" + text
 
     def notice(self, hint: str | None = None) -> Notice:

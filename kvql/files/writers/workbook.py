@@ -55,7 +55,8 @@ def write(
         raise errors.error(errors.INVALID, f"invalid sheet name: {short(sheet)}", hint=hint)
     if len(names) > _COLUMNS_MAX:
         raise _too_large(f"too many columns for an Excel sheet (the limit is {_COLUMNS_MAX:,})")
-    letters, changed = list(map(column_letters, range(len(names)))), dict[str, None]()
+    letters = list(map(column_letters, range(len(names))))
+    changed = dict[str, None]()
     with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as book:
         for name, text in _frame(sheet).items():
             book.writestr(name, _HEAD + text)

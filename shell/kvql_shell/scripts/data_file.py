@@ -189,7 +189,7 @@ class Opened:
         flow = ColumnFlow(statement, resolve, lambda node: type(getattr(node, "value", None)) is bool)
         checks = ColumnChecks(flow, {self.path: [file]}, self._client, located)
         checks.refuse_undecided()
-        prepared: ast.Statement = checks.with_booleans(statement) if self._stamp == self._stamp_now() else statement
+        prepared: ast.Statement = checks.with_casts(statement) if self._stamp == self._stamp_now() else statement
         return prepared
 
     def _statement_notices(self, statement: ast.Statement) -> list[Notice]:

@@ -108,7 +108,7 @@ def test_other_spellings_of_columns_get_a_hint(con):
 
 
 @pytest.mark.parametrize("condition", ["{} = true", "false <> {}", "{} IS TRUE", "{} IN (true)"])
-def test_yes_and_no_are_compared_with_booleans(con, tmp_path, condition):
+def test_yes_and_no_are_compared_with_casts(con, tmp_path, condition):
     (tmp_path / "f.csv").write_text("n,paid\n1,Yes\n2,No\n3,Yes\n")
     written = f"count(*) FILTER ({condition})".format("f.paid")
     assert run(con, written) == (in_duckdb(written), [])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from decimal import Decimal as D
 from typing import Any
 
@@ -64,7 +65,7 @@ def test_texts_stay_as_they_are(load: Importer, cells: str, notice: str) -> None
     [
         ("1.200|15", "the dot in '1.200' on line 2 could be a decimal or thousands separator"),
         ("$1|2 €", "have different units"),
-        ("?|?|?|5", "3 cells such as '?' on line 2 are not a number"),
+        ("*|*|*|5", "3 cells such as '*' on line 2 are not a number"),
         ("2024-01-31|2024-02-01|soon", "'soon' on line 4 is not a date"),
         (
             "1|2|unknown",
@@ -138,29 +139,23 @@ def test_options(load: Importer, cells: str, option: str, values: list[Any]) -> 
 
 
 @pytest.mark.parametrize(
-    "cells", ["31/05/24|1/6/24", "05-31-24|06-01-24", "31-May-24|1-Jun-24", "May 31, 24|June 1, 24"]
+    "cell", ["31/05/54", "05-31-54", "31-May-54", "May 31, 54", "31-May-54 10:30", "Mon 31 May 54"]
 )
-def test_the_hint_for_dates_converts_them(load: Importer, cells: str) -> None:
-    option = load.fails(table(cells)).rpartition("write IMPORT FROM 'a.csv' ")[2]
-    load.clear()
-    assert load(table(cells), option).column("c") == ["2024-05-31", "2024-06-01"]
+def test_the_hint_for_dates_converts_them_in_either_century(load: Importer, cell: str) -> None:
+    options = re.findall(r"WITH \(.*?\)", load.fails(table(cell)))
+    days = [load.asked("a.csv", option)[0]["c"][:10] for option in options]
+    assert days == ["1954-05-31", "2054-05-31"]
 
 
-@pytest.mark.parametrize("ambiguous", ["05/02/2024", "31-May-24"])
+@pytest.mark.parametrize("ambiguous", ["05/02/2024", "31-May-54"])
 def test_the_notice_for_mixed_dates_shows_an_ambiguous_one(load: Importer, ambiguous: str) -> None:
     notices = load.fails(table(f"2024-01-05|{ambiguous}|2024-03-09"))
     assert f"dates such as '{ambiguous}'" in notices
-    assert "mixes date formats" in notices and "YY" not in notices
-
-
-@pytest.mark.parametrize("cell", ["31-May-24 10:30", "Fri 31 May 24"])
-def test_no_invalid_date_format_is_suggested(load: Importer, cell: str) -> None:
-    notices = load.fails(table(cell))
-    assert "years have two digits" in notices and "YY" not in notices
+    assert "date_format = 'dmy'" in notices and "YY" not in notices
 
 
 def test_the_hint_for_a_second_marker_keeps_the_first(load: Importer) -> None:
-    assert 'WITH (null = {"*": ["-"], "c": "?"})' in load.fails(table("1|2|-|?"), "WITH (null = '-')")
+    assert 'WITH (null = {"*": ["-"], "c": "*"})' in load.fails(table("1|2|-|*"), "WITH (null = '-')")
 
 
 def test_declared_fields_decide(load: Importer) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import struct
 import sys
 import zipfile
 from decimal import Decimal
@@ -138,11 +139,16 @@ def open_document(repeats: int) -> bytes:
     cell = '<table:table-cell office:value-type="float" office:value="7" table:number-columns-repeated="{}"/>'
     rows = '<table:table-row><table:table-cell office:value-type="string"><text:p>n</text:p></table:table-cell>'
     rows += f'</table:table-row><table:table-row table:number-rows-repeated="{repeats}">{cell.format(repeats)}'
+    return open_document_with(f"{rows}</table:table-row>")
+
+
+def open_document_with(rows: str) -> bytes:
+    spaces = " ".join(f'xmlns:{name}="urn:{name}"' for name in ("table", "office", "text", "calcext"))
     out = io.BytesIO()
     with zipfile.ZipFile(out, "w") as archive:
         archive.writestr("mimetype", "application/vnd.oasis.opendocument.spreadsheet")
         archive.writestr("META-INF/manifest.xml", "<manifest:manifest/>")
-        archive.writestr("content.xml", f'<table:table table:name="S">{rows}</table:table-row></table:table>')
+        archive.writestr("content.xml", f'<table:table {spaces} table:name="S">{rows}</table:table>')
     return out.getvalue()
 
 
@@ -156,3 +162,58 @@ def test_a_decimal_comma_does_not_change_stored_numbers(load: Importer, option: 
     book = workbook(One={"A1": "key", "B1": "n", "A2": "a", "B2": "1,5", "A3": "b", "B3": 2.125})
     pairs = load(book, f"WITH (decimal = {option})", "a.xlsx").pairs
     assert pairs == {"a": {"n": Decimal("1.5")}, "b": {"n": Decimal("2.125")}}
+
+
+def test_decimal_commas_in_a_sheet_that_stores_its_fractions_as_text(load: Importer) -> None:
+    cells = {"A1": "id", "B1": "n", "A2": 1, "B2": "1.250,5", "A3": 2, "B3": "9,75"}
+    assert load(workbook(One=cells), name="a.xlsx").column("n") == [Decimal("1250.5"), Decimal("9.75")]
+    assert "undecided" in load.fails(workbook(One={**cells, "B2": "1,5", "A3": 2.5}), name="a.xlsx")
+
+
+def test_a_sheet_of_notes_is_not_data(load: Importer) -> None:
+    notes = {"A1": "Exported from the shop", "A2": "Prices include VAT"}
+    book = workbook(Readme=notes, Orders={"A1": "n", "A2": 5}, Notes=notes)
+    assert load(book, name="a.xlsx").values == [{"n": 5}]
+    table = {"A1": "id", "B1": "note", "A2": 1, "B2": "Call Bob"}
+    assert "several sheets" in load.fails(workbook(Orders={"A1": "n", "A2": 5}, Notes=table), name="a.xlsx")
+
+
+def open_document_with_an_error() -> bytes:
+    text = '<table:table-cell office:value-type="string"><text:p>{}</text:p></table:table-cell>'
+    number = '<table:table-cell office:value-type="float" office:value="{}"><text:p>{}</text:p></table:table-cell>'
+    error = (
+        '<table:table-cell table:formula="of:=1/0" office:value-type="string" office:string-value=""'
+        ' calcext:value-type="error"><text:p>#DIV/0!</text:p></table:table-cell>'
+    )
+    code = number.format(2134, "02134")
+    rows = [text.format("zip") + text.format("n"), code + number.format(7, 7), code + error]
+    return open_document_with("".join(f"<table:table-row>{row}</table:table-row>" for row in rows))
+
+
+def old_workbook_with_an_error() -> bytes:
+    def record(kind: int, layout: str, *fields: object) -> bytes:
+        return struct.pack(f"<HH{layout}", kind, struct.calcsize(f"<{layout}"), *fields)
+
+    end = record(0x0A, "")
+    book = record(0x809, "HH12x", 0x600, 5) + record(0x41E, "HHx5s", 164, 5, b"00000")
+    book += record(0xE0, "2xH16x", 0) + record(0xE0, "2xH16x", 164)
+    book += record(0x85, "I2xBx1s", len(book) + 17, 1, b"S") + end + record(0x809, "HH12x", 0x600, 16)
+    book += record(0x204, "4Hx3s", 0, 0, 0, 3, b"zip") + record(0x204, "4Hx1s", 0, 1, 0, 1, b"n")
+    book += record(0x203, "3Hd", 1, 0, 1, 2134) + record(0x203, "3Hd", 1, 1, 0, 7)
+    book += record(0x27E, "3Hi", 2, 0, 1, 2134 << 2 | 2) + record(0x205, "3HBB", 2, 1, 0, 7, 1) + end
+    # The compound file has its allocation table in sector 0, its folder in sector 1, and the records in the next eight.
+    header = bytes.fromhex("d0cf11e0a1b11ae1") + struct.pack("<16x5H10x", 62, 3, 0xFFFE, 9, 6)
+    header += struct.pack("<9i", 1, 1, 0, 4096, -2, 0, -2, 0, 0)
+    links = struct.pack("<10i", -3, -2, *range(3, 10), -2)
+    folder = b""
+    for name, kind, child, start, size in (("Root Entry", 5, 1, -2, 0), ("Workbook", 2, -1, 2, 4096)):
+        entry = (name.encode("utf-16-le"), 2 * len(name) + 2, kind, -1, -1, child, start, size)
+        folder += struct.pack("<64sHBx3i36xiQ", *entry)
+    return header.ljust(512, b"\xff") + links.ljust(512, b"\xff") + folder.ljust(512, b"\0") + book.ljust(4096, b"\0")
+
+
+@pytest.mark.parametrize("name", ["a.ods", "a.xls"])
+def test_other_workbook_formats_keep_errors_and_leading_zeros(load: Importer, name: str) -> None:
+    book = open_document_with_an_error() if name == "a.ods" else old_workbook_with_an_error()
+    assert "'#DIV/0!' on line 3 is not a number" in load.fails(book, name=name)
+    assert load(book, "WITH (null = '#DIV/0!')", name).values == [{"zip": "02134", "n": 7}, {"zip": "02134", "n": None}]

@@ -1,0 +1,54 @@
+"""Find the notes below a table, such as ``Source: Eurostat``.
+
+A guess must never drop a row of data. So the notes have to begin with a label, and none of their lines may have a
+second cell. Every label except ``Source:`` and ``©`` also needs an empty line above it.
+"""
+
+from __future__ import annotations
+
+import re
+from itertools import pairwise
+from typing import Final
+
+from kvql.files.readers.blocks import Block, Row, is_blank, length
+from kvql.files.text import line_ends
+
+_ROWS_MAX: Final = 50
+_SOURCE: Final = r"(?i)\s*(?:(?:data )?sources?|quellen?|fuentes?|fonte|bron) ?:|\s*(?:©|copyright )"
+_NOTE: Final = (
+    r"(?i)\s*(?:(?:foot)?notes?(?: ?[:0-9]|$)|(?:last )?updated\b|data from |(?:exported|generated|downloaded) "
+    r"|(?:[*†]+|\(?[0-9a-z][.)/]|\[[0-9a-z]\]) ?\S+ \S+ \S)"
+)
+
+
+def first_note(last: Block) -> Row | None:
+    """Return the row at which the notes begin in the last block of a table, or None if there are none."""
+    second_cell = last.only([len(last) - 1]).column(1)[0]
+    if not last.failed and not is_blank(second_cell) and second_cell[0] != " ":
+        return None  # the usual case, in which no row has to be parsed again
+    tail = map(last.row, range(max(0, len(last) - _ROWS_MAX), len(last)))
+    rows = sorted([*tail, *last.failed[-_ROWS_MAX:]], key=lambda row: row.line)
+    failed = {row.line for row in last.failed}
+    found = None
+    for above, row in reversed(list(pairwise(rows))):
+        if not _is_prose(row, is_failed=row.line in failed):
+            break
+        is_apart = row.line > above.line + 1 + line_ends(above.text)
+        if re.match(_SOURCE, row.cells[0]) or (is_apart and re.match(_NOTE, row.cells[0])):
+            found = row
+    return found
+
+
+def may_be_note(row: Row, block: Block) -> bool:
+    """Return whether a row that doesn't fit the table is a sentence below the last row of its block."""
+    is_sentence = _is_prose(row, is_failed=True) and len(row.text.split()) > 2
+    return is_sentence and len(block) > 0 and row.line > block.row(len(block) - 1).line
+
+
+def _is_prose(row: Row, *, is_failed: bool) -> bool:
+    """Return whether a row has a single cell, or is a sentence that its commas have split."""
+    if row.error or not row.cells or is_blank(row.cells[0]):
+        return False
+    further = row.cells[1 : length(row.cells)]
+    may_be_split = is_failed or re.match(_SOURCE, row.cells[0]) is not None
+    return not further or (may_be_split and all(cell.startswith(" ") for cell in further))

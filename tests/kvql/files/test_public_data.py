@@ -1,0 +1,169 @@
+"""The spellings of published data files: each is read in its one reasonable way, or the hint settles it."""
+
+import re
+from decimal import Decimal
+
+import pytest
+
+import kvql
+
+pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
+
+
+def write(load, cells, column="c"):
+    """Write the columns ``n`` and ``c``, with the last row first."""
+    rows = [f"{n}\t{cell}\n" for n, cell in enumerate(cells)]
+    (load.folder / "a.tsv").write_text(f"n\t{column}\n" + "".join(reversed(rows)), encoding="utf-8")
+
+
+def values(load, query):
+    return [row[0] for row in load.con.execute(query).fetchall()]
+
+
+def first_option(load, query):
+    with pytest.raises(kvql.Error) as caught:
+        load.con.execute(query)
+    assert caught.value.reason == "undecided_column"
+    return re.search(r"WITH \(.*?\)(?=;|$| or )", caught.value.hint)[0]
+
+
+@pytest.mark.parametrize(
+    ("cells", "stored"),
+    [
+        ("12/3/99|1/15/26|2/20/26", "1999-12-03"),
+        ("31/05/24|1/6/24", "2024-05-31"),
+        ("31-May-24|1-Jun-24", "2024-05-31"),
+        ("|".join(f"{day}/01/26" for day in range(11, 21)), "2026-01-11"),
+        ("Dec 2025|Jan 2026|February 2026", "2025-12-01"),
+        ("2025 NOV|2025 DEC|2026 APR", "2025-11-01"),
+        ("9. März 2025|10. Oktober 2025|1. Jan. 2026", "2025-03-09"),
+        ("9 juin 2025|1er août 2025|5 janv. 2026", "2025-06-09"),
+        ("9 de diciembre de 2025|5 de enero de 2026", "2025-12-09"),
+        ("2025年9月5日|2025年10月1日", "2025-09-05"),
+        ("1/15/2026 9:00 AM EST|1/15/2026 1:00 p.m. EST", "2026-01-15T09:00:00-05:00"),
+        ("2025-11-02 01:30 EDT|2025-11-02 01:10 EST", "2025-11-02T05:30:00Z"),
+        ("Wed Oct 10 20:19:24 +0000 2018|Fri Nov 02 08:00:00 +0000 2018", "2018-10-10T20:19:24+00:00"),
+        ("30/Sep/2000:13:55:36 -0700|10/Oct/2000:13:55:36 -0700", "2000-09-30T13:55:36-07:00"),
+        ("01/07/1980|01/10/1980|01/01/1981|01/04/1981", "1980-07-01"),
+        ("07/01/1980|10/01/1980|01/01/1981|04/01/1981", "1980-07-01"),
+    ],
+    ids=lambda text: text[:20],
+)
+def test_dates_sort_chronologically_in_the_file_and_in_the_store(load, cells, stored):
+    cells = cells.split("|")
+    write(load, cells)
+    assert values(load, "SELECT c FROM 'a.tsv' ORDER BY c") == cells
+    assert values(load, f"SELECT count(*) FROM 'a.tsv' WHERE c > '{stored}'") == [len(cells) - 1]
+    load.con.execute("IMPORT FROM 'a.tsv' INTO t")
+    assert values(load, "SELECT n FROM t ORDER BY c") == list(range(len(cells)))
+    assert values(load, "SELECT min(c) FROM t") == [stored]
+
+
+@pytest.mark.parametrize(
+    ("column", "cells", "first"),
+    [
+        ("c", "12/2025|01/2026", "2025-12-01"),
+        ("c", "Dec-25|Jan-26", "2025-12-01"),
+        ("c", "1/15/55|1/15/75|1/15/05", "1955-01-15"),
+        ("born", "1/15/75|1/15/05", "1975-01-15"),
+        ("c", "14-01-01|14-02-01|15-01-01", "2014-01-01"),
+        ("c", "05/02/2024|2024-03-09|4 Apr 2024", "2024-02-05"),
+        ("order_date", "45994|46037", "2025-12-03"),
+        ("c", "01|9|12", 1),
+        ("c", "500+|10,000+|1,000,000+", 500),
+        ("c", "9*|12 [1]|35|120|150", 9),
+        ("c", "9 kg|12.5 kg|120 kg", Decimal(9)),
+        ("c", "1 day|2 days|10 days", Decimal(1)),
+    ],
+)
+def test_the_first_hint_settles_an_unclear_column(load, column, cells, first):
+    write(load, cells.split("|"), column)
+    query = f"SELECT min({column}) FROM 'a.tsv'"
+    assert values(load, f"{query} {first_option(load, query)}") == [first]
+
+
+@pytest.mark.parametrize(
+    "cells",
+    [
+        "2026-01-05 09:00 IST|2026-01-05 11:00 BST",
+        "5 tammikuuta 2026|10 helmikuuta 2026",
+        "2/12/2013|3/2/2013|3/23/2013|41406",
+        "$950K|$1.2M",
+    ],
+)
+def test_cells_that_would_sort_wrongly_as_text_are_undecided(load, cells):
+    write(load, cells.split("|"))
+    query = "SELECT min(c) FROM 'a.tsv'"
+    assert values(load, f"{query} {first_option(load, query)}") == [min(cells.split("|"))]
+
+
+def test_a_late_year_can_make_the_century_unclear(load):
+    write(load, ["1/15/55"] + ["1/15/26"] * 120_000)
+    assert "from 1930" in first_option(load, "SELECT min(c) FROM 'a.tsv'")
+
+
+@pytest.mark.parametrize("cells", ["SEP-1234|MAR-1001", "DEC-2001|DEC-2002", "12/2026|13/2026", "500 ml|1 l", "4K|8K"])
+def test_codes_and_labels_are_stored_unchanged(load, cells):
+    write(load, cells.split("|"))
+    load.con.execute("IMPORT FROM 'a.tsv' INTO t")
+    assert values(load, "SELECT c FROM t ORDER BY n") == cells.split("|")
+
+
+@pytest.mark.parametrize("marker", ["?", ".", "..", ":", "**", "n.d.", "<NA>"])
+def test_a_marker_is_null_among_numbers_and_does_not_make_a_header(load, marker):
+    load(f"1,{marker},x\n2,9.5,{marker}\n3,120,y\n")
+    rows = load.con.execute("SELECT column2, column3 FROM 'a.csv'").fetchall()
+    assert rows == [(None, "x"), (Decimal("9.5"), marker), (120, "y")]
+
+
+@pytest.mark.parametrize(
+    "notes", ["Source: ONS, 2024\nAll figures are rounded.", ",\nNotes:,\n1. Provisional,", "\n* Excludes the islands"]
+)
+def test_the_notes_below_a_table_are_skipped(load, notes):
+    done = load(f"year,n\n2023,1\n2024,2\n{notes}\n")
+    assert done.column("year") == [2023, 2024] and "skipped the notes below the table" in done.notices
+    assert values(load, "SELECT max(year) FROM 'a.csv'") == [2024]
+
+
+@pytest.mark.parametrize("rows", ["Note: call Bob,", "Source: a,\nTea,3", "\nRice,"])
+def test_a_row_that_may_be_data_is_not_a_note(load, rows):
+    assert len(load(f"name,n\na,1\nb,2\n{rows}\n").values) == 2 + len(rows.strip().splitlines())
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("a.json", '// export\n[{"url": "http://a/*b*/", /* one\n two */ "n": 1} // first\n]'),
+        ("a.json", '```json\n[{"url": "http://a/*b*/", "n": 1}]\n```\n'),
+        ("a.jsonl", '// export\n{"url": "http://a/*b*/", "n": 1}\n'),
+    ],
+)
+def test_json_can_have_comments(load, name, text):
+    assert load(text, name=name).values == [{"url": "http://a/*b*/", "n": 1}]
+
+
+def test_a_comment_in_json_keeps_the_line_numbers_and_must_be_closed(load):
+    assert "line 4" in load.fails('/* a\nb */\n[{"n": 1},\n/* {"n": 2}]', name="a.json")
+
+
+def test_zero_padded_digits_are_numbers_where_a_number_is_needed(load):
+    write(load, ["01", "07", "12", "NA"])
+    assert values(load, "SELECT c FROM 'a.tsv' WHERE c = 1 OR c = '12' ORDER BY c") == ["01", "12"]
+    assert values(load, "SELECT sum(c) FROM 'a.tsv' WHERE 6 < c AND c BETWEEN 1 AND 12 AND c IN (1, 7, 12)") == [19]
+
+
+def test_an_undecided_column_can_be_searched_for_a_label_with_digits(load):
+    write(load, ["500 ml", "1 l"])
+    assert values(load, "SELECT n FROM 'a.tsv' WHERE c = '1 l'") == [1]
+
+
+@pytest.mark.parametrize("cells", ["5 kg|500 g", "1.200 kg|950 kg"])
+def test_a_numeric_type_does_not_drop_units_if_that_could_change_the_values(load, cells):
+    write(load, cells.split("|"))
+    with pytest.raises(kvql.DataError, match="invalid input syntax"):
+        load.con.execute("SELECT sum(c) FROM 'a.tsv' WITH (types = 'c decimal')")
+
+
+def test_the_first_hint_skips_an_unlabelled_note(load):
+    message = load.fails("a,b\n1,2\n3,4\nEnd of report\n")
+    assert "ignore_errors = true" in message and "fill" not in message
