@@ -45,7 +45,7 @@ A size can be a number of bytes or have a unit, as in `max_bytes = "4GB"` or `KV
 The units are `kB` (1,024 bytes), `MB`, `GB` and `TB`.
 
 If a name is unknown or a value is invalid, the server exits with code 2. Numbers must be greater than 0, except for
-`max_bytes`, `sessions_reserved` and `slow_statement_s`, which can be 0. The server ignores the variables that
+`sessions_reserved` and the settings whose default is 0. The server ignores the variables that
 Kubernetes and Docker set automatically for a service, such as `KVQL_SERVER_PORT=tcp://…`.
 
 Namespaces have [their own settings](namespaces.md#settings).

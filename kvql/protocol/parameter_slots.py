@@ -66,6 +66,20 @@ class Place(NamedTuple):
             made.ClearField("expressions")
             held.MergeFrom(made)
 
+    def blank(self) -> None:
+        """Remove the values of the holes. Their number stays, and so do the types of constants."""
+        held = getattr(self.message, self.name)
+        if isinstance(held, pb.Values):
+            types = held.types
+            _clear(held)
+            held.types = types if self.name == "constants" else types.translate(_KINDS)
+        elif self.name == "keys":
+            held[:] = [""] * len(held)
+        elif isinstance(held, str):
+            setattr(self.message, self.name, "?")  # a request with an empty key lacks this hole, so it must differ
+        elif type(held) is int:
+            setattr(self.message, self.name, 1)
+
 
 def _follow(path: Sequence[str | int], part: Any) -> Any:
     for step in path:
@@ -229,14 +243,6 @@ def taken(request: pb.Request) -> list[Any]:
     """Return the values of all holes, and remove them from the request. The types of constants stay."""
     out: list[Any] = []
     for place in places(request):
-        values, held = place.read(), getattr(place.message, place.name)
-        out += values
-        if place.name in ("constants", "values"):
-            types = held.types
-            _clear(held)
-            held.types = types if place.name == "constants" else types.translate(_KINDS)
-        elif place.name == "key":
-            place.write(["?"])  # a request with an empty key lacks this hole, so it must not look the same
-        else:
-            place.write([""] * len(values) if place.name not in NUMBERS else [1])
+        out += place.read()
+        place.blank()
     return out

@@ -175,7 +175,7 @@ def test_each_difference_of_the_dialects_differs_and_is_used() -> None:
 _SERVER = ROOT / "server" / "kvql_server"
 _COMMIT = re.compile(
     r"\bbase\.Transaction\b|engines\.base import (?:\([^)]*|.*)\bTransaction\b"
-    r"|\.commit_(?:many|puts|large|apart)\b|(?:transaction|committing)\.commit\b"
+    r"|\.commit_(?:many|puts|large|bulk|apart|own_records)\b|\.new_commit\b|pipeline\.commit\b"
 )
 
 
@@ -189,11 +189,50 @@ def test_the_commits_of_the_executor_are_found(module: str) -> None:
     assert _COMMIT.search((_SERVER / "executor" / f"{module}.py").read_text("utf-8"))
 
 
+_ENGINE_COMMIT = re.compile(r"\.(?:commit_(?:many|puts|large|bulk|apart|own_records)|new_commit)\(")
+_SENDS_FOR_THE_PIPELINE = {
+    "executor/pipeline.py",
+    "executor/prepared/fast_path.py",
+    "executor/transactions/transaction_commit.py",
+    "statements/write/put_autocommit.py",
+    "statements/write/put_batch_execution.py",
+    "transaction/bulk_writes.py",
+    "transaction/committing.py",
+}
+_COMMITS_OWN_RECORDS = {
+    "collections/expiring.py",
+    "executor/foreign.py",
+    "executor/prepared/deferred_counters.py",
+    "request/distributed_locks/coordinator.py",
+    "request/distributed_locks/publisher.py",
+    "sql/history/retention.py",
+    "statements/admin/dropped.py",
+    "transaction/__init__.py",
+    "transaction/catalog_updates.py",
+    "transaction/fast_path_reads.py",
+    "transaction/read_set.py",
+}
+
+
+def test_only_the_pipeline_commits_the_writes_of_users() -> None:
+    """A new way to write must give a ``PendingCommit`` to ``Pipeline.commit``."""
+    files = {path.relative_to(_SERVER).as_posix(): path for path in _SERVER.rglob("*.py")}
+    above_engines = {name: path for name, path in files.items() if not name.startswith(("engines/", "tools/"))}
+    found = {name for name, path in above_engines.items() if _ENGINE_COMMIT.search(path.read_text("utf-8"))}
+    assert found == _SENDS_FOR_THE_PIPELINE | _COMMITS_OWN_RECORDS
+
+
+def test_frontends_audit_only_logins() -> None:
+    text = "".join(path.read_text("utf-8") for path in (_SERVER / "frontends").rglob("*.py"))
+    assert set(re.findall(r"audit\.event\(\s*([^,]*),", text)) == {'"login"', '"refresh"', '"logout"'}
+    assert "statement_audit" not in text
+
+
 _RUNS_A_FUNCTION = re.compile(r"\b(?:statement|inside)\.run\((?!\))|\bprepared\.function\(|\bInTransaction(?:\.of)?\(")
 _MAY_RUN_FUNCTIONS = {
     "statements/prepared/plan_cache.py": 1,
     "executor/prepared/fast_path.py": 4,  # the gate
-    "executor/prepared/in_transaction.py": 2,  # its part for transactions
+    "executor/prepared/in_transaction.py": 1,  # its part for transactions
     "executor/prepared/cache_lookup.py": 2,  # the general path, where the executor makes the checks
     "frontends/local/session.py": 1,  # the dict's direct read, which is twice as fast as the gate
 }

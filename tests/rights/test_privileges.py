@@ -79,7 +79,7 @@ class Pairs(NamedTuple):
         for (namespace, key), (value, expires_at) in self.pairs.items():
             if now.get((namespace, key)) != (value, expires_at):
                 transaction.put(namespace, key, value, expires_at)
-        await transaction.commit()
+        await transaction.commit_own_records()
 
 
 class World:

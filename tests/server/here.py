@@ -59,3 +59,9 @@ async def metadata_of(stub: Any, user: str, password: str = "word") -> Any:
     """Log in, and return the metadata for the user's calls."""
     login = await stub.Login(pb.LoginRequest(user=user, password=password))
     return (("authorization", f"Bearer {login.access_token}"),)
+
+
+def use_settings(executor: Executor, settings: Settings) -> None:
+    """Replace the settings of an executor, and tell its cached statements, as a reload does."""
+    executor.settings = executor.pipeline.policy.settings = settings
+    executor.pipeline.policy.renew()

@@ -145,7 +145,7 @@ async def _reschedule(engine: Engine, head: Unchanged, time: int | None) -> bool
         if entry is None or entry.revision != head.revision:
             return False
         await MemberPairs(transaction, Work(math.inf), head.namespace, head.key).set_expiry(time)
-        return type(await transaction.commit()) is int
+        return type(await transaction.commit_own_records()) is int
 
 
 async def evict(engine: Engine, head: Unchanged, pause: Pause) -> bool:

@@ -2,7 +2,9 @@
 
 Read the modules in this order:
 
-- ``executor`` takes a request, resolves its names, chooses a *scope* for it, and counts it in the metrics.
+- ``pipeline`` has the stages that every statement passes through, on every path: authorize, run, commit and finish.
+  ``rules`` has the rules that it applies, and ``statement_audit`` and ``statement_metrics`` record the outcome.
+- ``executor`` takes a request, resolves its names, and chooses a *scope* in which to run it.
 - ``handlers`` has one record for each command: its function in ``statements``, and the steps that it needs.
 - ``lifecycle`` is the life of every statement: begin, run, check and count, lock, commit.
 - The scope carries out the steps that differ: ``autocommit`` outside BEGIN … COMMIT, and ``in_explicit_transaction``
@@ -31,9 +33,8 @@ Inside BEGIN … COMMIT, step 3 tests the guards itself. Only this statement is 
 (``locking_and_retry``), and the lock stays until the transaction ends (``transactions``).
 
 Two kinds of write commit without ``lifecycle``: those on the ``fast_path``, and batches of PUT, UPDATE or UPSERT
-(``autocommit_writes``). The docstring of ``lifecycle.finish_write`` lists the writes that they accept. Every commit of
-a statement passes ``commit_admission``. No frontend commits. Modules that only some statements need are loaded through
-``on_demand``.
+(``autocommit_writes``). The docstring of ``lifecycle.finish_write`` lists the writes that they accept. Like all others,
+they go through ``Pipeline.commit``. Modules that only some statements need are loaded through ``on_demand``.
 """
 
 from kvql.support.stepping import step

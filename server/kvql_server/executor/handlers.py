@@ -5,7 +5,7 @@ The properties that clients or statements need too, such as whether a command wr
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal
 
@@ -194,6 +194,8 @@ class Steps(NamedTuple):
     """The fingerprint of their statement in the plan cache, if it is already known."""
     key: str = ""
     """The key that they read and write, if it is known before. Its writers queue up."""
+    cleared: Callable[[], Sequence[str]] = tuple
+    """Returns the namespaces that they have tried to empty, for the audit log."""
 
 
 def handler_of(request: pb.Request) -> Handler:

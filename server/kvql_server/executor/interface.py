@@ -15,8 +15,7 @@ from kvql_server.catalog.records import Catalog
 from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.peers import PeerEngine
 from kvql_server.executor.handlers import Steps
-from kvql_server.executor.limits.commit_admission import Admission
-from kvql_server.executor.statement_metrics import Meter
+from kvql_server.executor.pipeline import Pipeline
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.idempotency import Remembered
 from kvql_server.request.locks import LockTable
@@ -37,8 +36,7 @@ class StoreServices(Protocol):
     is_alone: bool
     catalog: Catalog
     sessions: Sessions
-    admission: Admission
-    meter: Meter
+    pipeline: Pipeline
 
     @property
     def locks(self) -> LockTable: ...

@@ -85,7 +85,7 @@ async def run(scope: Scope) -> Result:
 
 
 async def finish_write(transaction: Transaction, call: Call, result: Result, *, checks_unique: bool) -> None:
-    """Check the writes of a statement, and count them. **A step at the end of every write belongs here.**
+    """Check the constraints on the writes of a statement, and count them. Limits belong in ``Pipeline.commit``.
 
     This runs in each attempt, before the locks and the commit, and for DRY RUN. So a step may write, but must have no
     effect outside the transaction. It may find no writes, because reads inside BEGIN also get here. Statements that
@@ -95,7 +95,7 @@ async def finish_write(transaction: Transaction, call: Call, result: Result, *, 
     decline a namespace that needs a new step, in the place where it looks at constraints today:
 
     - Runs decline it in ``statements.write.put_autocommit``, by raising ``Constrained``.
-    - The fast path declines it in ``Statement.needs_transaction``, and for Redis in ``ShortCommands._open``.
+    - The fast path declines it in ``FastPath._write``, and for Redis in ``ShortCommands._open``.
     - In an embedded transaction, ``InTransaction.write_alone`` calls this only for writes that may break a constraint.
 
     For collections, they decline only a write that meets a head: see ``collections.orphaned_member_cleanup``.

@@ -7,7 +7,6 @@ import math
 from bisect import bisect_left
 from collections.abc import Hashable
 from contextlib import suppress
-from functools import partial
 from time import monotonic
 from typing import Any, Final
 
@@ -19,7 +18,6 @@ from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql_server.executor import on_demand
 from kvql_server.executor.handlers import HANDLERS
 from kvql_server.request.context import Call
-from kvql_server.request.pages import Pages
 from kvql_server.sql.costing import count_steps
 from kvql_server.system.figures import BOUNDS_S, Figures
 from kvql_server.system.logs import logger
@@ -37,92 +35,60 @@ class Meter:
 
     def __init__(self, figures: Figures, slow_s: float) -> None:
         self._figures = figures
-        self._timers = figures.statements
+        self.timers = figures.statements
+        self.keeps_details = False
+        """Whether ``record`` does more for a successful statement than add it to its timer."""
         self.log_above(slow_s)
 
     def add_up(self) -> None:
         """Keep totals for each shape from now on. A program keeps none, because its statements take microseconds."""
         self._figures.totals = on_demand.statement_totals.Totals()
+        self.keeps_details = True
 
     def log_above(self, slow_s: float) -> None:
         self._slow_s = slow_s or math.inf
+        self.keeps_details = slow_s > 0 or self._figures.totals is not None
 
-    def succeeded(
-        self, kind: str, begun_s: float, call: Call, result: Result, fingerprint: bytes | None = None
-    ) -> None:
-        """Count a request. If its rows are computed while they are read, it is counted after the last one.
+    def record(self, call: Call, kind: str, begun_s: float, outcome: Result | Error, fingerprint: bytes | None) -> None:
+        """Count a request, which may stand for many statements. Only ``Pipeline.finish`` calls this.
 
         The request's ``fingerprint`` from the plan cache, if known, is a quick way to find the total for its shape."""
-        if type(result.rows) is Pages:
-            result.rows.on_close = partial(self.ended, kind, begun_s, call, fingerprint=fingerprint)
-            return
-        # this repeats ``Timer.add``, because a further call would cost a GET in process 0.3 %
-        took_s, timer = monotonic() - begun_s, self._timers[kind]
-        timer.counts[bisect_left(BOUNDS_S, took_s)] += 1
-        timer.sum_s += took_s
-        if result.failed:
-            timer.succeeded += result.completed
-            self._figures.failures.update([(kind, error.sqlstate) for error in result.errors])
-            if result.failed > len(result.errors) > 0:  # the result has only the first errors
-                self._figures.failures[kind, result.errors[-1].sqlstate] += result.failed - len(result.errors)
-        else:
-            timer.succeeded += result.completed or 1
-        if self._figures.totals is not None:
-            self._add_call(kind, call, took_s, result.completed + result.failed or 1, fingerprint)
-        if took_s > self._slow_s:
-            _log(kind, took_s, call, "ok")
-
-    def count(self, kind: str, begun_s: float, call: Call, statements: int) -> None:
-        """Count statements that have succeeded together."""
         took_s = monotonic() - begun_s
-        timer = self._timers[kind]
+        figures = self._figures
+        timer = self.timers[kind]
         timer.counts[bisect_left(BOUNDS_S, took_s)] += 1
         timer.sum_s += took_s
-        timer.succeeded += statements
-        self._add_call(kind, call, took_s, statements)
-        if took_s > self._slow_s:
-            _log(kind, took_s, call, "ok")
-
-    def repeated(self, kind: str, begun_s: float) -> None:
-        """Count a statement that a program has carried out without a request."""
-        took_s, timer = monotonic() - begun_s, self._timers[kind]
-        timer.counts[bisect_left(BOUNDS_S, took_s)] += 1
-        timer.sum_s += took_s
-        timer.succeeded += 1
-
-    def _add_call(self, kind: str, call: Call, took_s: float, calls: int, fingerprint: bytes | None = None) -> None:
-        """Add statements to the total of their shape. Requests with the same ``key`` must have the same one."""
-        if (totals := self._figures.totals) is None:
-            return
-        request = call.request
-        namespace = call.lane.namespace
-        key: Hashable | None = None
-        if kind == "transaction":
-            key = kind, request.transaction.action
-        elif kind in _ON_KEYS:
-            key = kind, request.write.mode, request.mode, (request.namespace or namespace)[:NAMESPACE_LENGTH_MAX]
-        elif fingerprint is not None:
-            key = hash(fingerprint)
-        user = call.principal.name
-        total = totals.by_key.get((user, key))
-        if total is None:
-            total = totals.find(user, on_demand.shapes.of_request(request, kind, namespace), key)
-        total.add(took_s, calls)
-
-    def ended(
-        self, kind: str, begun_s: float, call: Call, error: Error | None, fingerprint: bytes | None = None
-    ) -> None:
-        took_s, timer = monotonic() - begun_s, self._timers[kind]
-        timer.add(took_s)
-        if error is None:
-            timer.succeeded += 1
+        statements = 1
+        if isinstance(outcome, Error):
+            figures.failures[kind, outcome.sqlstate] += 1
+            figures.conflicts += kind == "transaction" and outcome.sqlstate == errors.CONFLICT
+        elif outcome.failed:
+            statements = outcome.completed + outcome.failed
+            timer.succeeded += outcome.completed
+            figures.failures.update([(kind, error.sqlstate) for error in outcome.errors])
+            if outcome.failed > len(outcome.errors) > 0:  # the result has only the first errors
+                figures.failures[kind, outcome.errors[-1].sqlstate] += outcome.failed - len(outcome.errors)
         else:
-            self._figures.failures[kind, error.sqlstate] += 1
-            self._figures.conflicts += kind == "transaction" and error.sqlstate == errors.CONFLICT
-        if self._figures.totals is not None:
-            self._add_call(kind, call, took_s, 1, fingerprint)
+            statements = outcome.completed or 1
+            timer.succeeded += statements
+        if (totals := figures.totals) is not None:
+            # Requests with the same key must have the same shape.
+            request = call.request
+            namespace = call.lane.namespace
+            key: Hashable | None = None
+            if kind == "transaction":
+                key = kind, request.transaction.action
+            elif kind in _ON_KEYS:
+                key = kind, request.write.mode, request.mode, (request.namespace or namespace)[:NAMESPACE_LENGTH_MAX]
+            elif fingerprint is not None:
+                key = hash(fingerprint)
+            user = call.principal.name
+            total = totals.by_key.get((user, key))
+            if total is None:
+                total = totals.find(user, on_demand.shapes.of_request(request, kind, namespace), key)
+            total.add(took_s, statements)
         if took_s > self._slow_s:
-            _log(kind, took_s, call, "ok" if error is None else f"failed {error.sqlstate}")
+            _log(kind, took_s, call, f"failed {outcome.sqlstate}" if isinstance(outcome, Error) else "ok")
 
 
 def _log(kind: str, took_s: float, call: Call, outcome: str) -> None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, closing
+from collections.abc import Awaitable, Callable
+from contextlib import closing
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final
 
@@ -18,19 +18,16 @@ from kvql_server.catalog.auth import Access, Principal
 from kvql_server.catalog.records import MAX_VALUE_BYTES, Namespace
 from kvql_server.engines import admin_interface
 from kvql_server.engines.admin_interface import ManagedEngine
-from kvql_server.engines.base import PutRun, Write
 from kvql_server.model import commit_statement_format, validation
 from kvql_server.request.running_request import Misspelling, Work
 from kvql_server.request.session_state import Lane
 from kvql_server.system.clock import Clock
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.interfaces import Permit
-from kvql_server.transaction.write_set import WriteSet
 
 if TYPE_CHECKING:
     from kvql_server.catalog.cache_read_tracking import Marks
-    from kvql_server.request.protocols import Admission, StatementState, WatchListener
+    from kvql_server.request.protocols import Pipeline, StatementState, WatchListener
     from kvql_server.request.sessions import Sessions
     from kvql_server.system.temporary import TemporaryFile
 
@@ -64,7 +61,7 @@ class Call(Struct, eq=False):
     settings: Settings
     watches: WatchListener
     sessions: Sessions
-    _admission: Admission
+    pipeline: Pipeline
     statement: pb.Request
     """The whole request, even if ``request`` is only a ``part`` of it, such as the SELECT of an INSERT."""
     state: StatementState
@@ -78,6 +75,16 @@ class Call(Struct, eq=False):
     def is_served(self) -> bool:
         """Whether the request comes from a client of a server. Only such a request takes locks."""
         return self.lane.account is not None
+
+    @property
+    def is_limited(self) -> bool:
+        """Whether the user has ``max_changed_rows`` or ``max_unreviewed_rows`` (``executor.limits``)."""
+        return self.lane.account is not None and self.lane.account.rows_max is not None
+
+    @property
+    def namespace_in_use(self) -> str:
+        """The namespace for a statement that names none, or "" if there isn't one."""
+        return self.request.namespace or self.lane.namespace
 
     @property
     def dialect(self) -> Dialect:
@@ -107,20 +114,10 @@ class Call(Struct, eq=False):
         caches = self.access.catalog.caches
         return caches.get(transaction.storage(namespace)) if caches else None
 
-    def admitted(
-        self, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool = True
-    ) -> AbstractAsyncContextManager[Permit]:
-        """Check writes before their commit, as ``Admission.admitted`` does."""
-        return self._admission.admitted(self, writes, has_locks=has_locks)
-
     async def check_quotas(self, transaction: Transaction) -> None:
         """Raise error 53400 if the writes of a DRY RUN would exceed a quota."""
         if not transaction.is_block:  # there only COMMIT fails, because a later statement may make space
-            await self._admission.check_quotas(self, transaction.writes)
-
-    async def check_undo_room(self, transaction: Transaction) -> list[Notice]:
-        """Raise an error, or return a notice, if the history has no room for a commit. Call this before it commits."""
-        return await self._admission.check_undo_room(self, transaction.writes)
+            await self.pipeline.admission.check_quotas(self, transaction.writes)
 
     def keeps_counters_private(self, transaction: Transaction) -> bool:
         """Return whether counters must advance inside the transaction, instead of in commits of their own.
@@ -134,7 +131,7 @@ class Call(Struct, eq=False):
 
     async def preview_limit(self, transaction: Transaction) -> list[Notice]:
         """Return a notice if the writes of a preview would exceed the user's ``max_changed_rows``."""
-        return await self._admission.preview_limit(self, transaction.writes)
+        return await self.pipeline.admission.preview_limit(self, transaction.writes)
 
     def namespace(self, named: str = "") -> str:
         """Return the namespace that the statement names, or else the current one. Raises error 3F000 if there is no
@@ -176,7 +173,7 @@ class Call(Struct, eq=False):
             self.settings,
             self.watches,
             self.sessions,
-            self._admission,
+            self.pipeline,
             request,
             self.state.for_nested(self.statement),
         )

@@ -79,13 +79,13 @@ class Pages:
             raise engine_error(e) if self.on_error is None else self.on_error(engine_error(e)) from e
         return page if page is None or self.convert is None else self.convert(page)
 
-    def close(self) -> None:
-        """Close the snapshot from which the rows are read. Further calls do nothing."""
+    def close(self, error: Error | None = None) -> None:
+        """Close the snapshot from which the rows are read, because of ``error`` if any. Further calls do nothing."""
         if self._release is not None:
             release, self._release = self._release, None
             release()
             if self.on_close is not None:
-                self.on_close(self._error)
+                self.on_close(error or self._error)
 
 
 def pages_of(result: Result) -> AsyncIterable[Sequence[tuple[Any, ...]]]:

@@ -7,27 +7,80 @@ Each protocol here lists what other layers may use of such an object, and names 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
     from kvql.result import Notice, Result
     from kvql.v1 import kvql_pb2 as pb
-    from kvql_server.engines.base import PutRun, Write
+    from kvql_server.engines import base
+    from kvql_server.engines.base import CommitOutcome, PutRun, Write
     from kvql_server.request.context import Call, Statement
+    from kvql_server.request.idempotency import Remembered
     from kvql_server.request.locks import Locker
     from kvql_server.request.running_request import Work
+    from kvql_server.system.policy import Policy, PolicyStamp
     from kvql_server.transaction import Transaction
     from kvql_server.transaction.interfaces import Permit, SharedSnapshot
     from kvql_server.transaction.write_set import WriteSet
 
 
-class Admission(Protocol):
-    """The checks before a commit. ``executor.limits.commit_admission`` describes them."""
+class Pipeline(Protocol):
+    """The stages that every statement passes through. ``executor.pipeline`` describes them."""
 
-    def admitted(
-        self, call: Call, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool
-    ) -> AbstractAsyncContextManager[Permit]: ...
+    policy: Policy
+
+    @property
+    def admission(self) -> Admission: ...
+
+    def authorize(self, call: Call) -> None: ...
+
+    def authorize_reuse(self, call: Call) -> PolicyStamp: ...
+
+    async def commit(self, call: Call, pending: PendingCommit) -> CommitOutcome: ...
+
+
+class PendingCommit(Protocol):
+    """A user's writes on their way to ``Pipeline.commit``, which alone calls these methods.
+
+    There are three kinds: the ``ShortCommits`` of the fast path, a ``TransactionCommit``, and the ``RunCommits`` for a
+    batch of PUT, UPDATE or UPSERT statements.
+    """
+
+    @property
+    def commits(self) -> Sequence[base.Transaction]:
+        """The finished commits if they are small and need no guards, and otherwise none."""
+
+    @property
+    def writes(self) -> Sequence[Write]:
+        """The writes of all those ``commits``."""
+
+    @property
+    def has_locks(self) -> bool:
+        """Whether the statement has already waited for its locks, as a transaction does."""
+
+    @property
+    def key(self) -> Remembered | None:
+        """The idempotency key under which the commit stores its result."""
+
+    @property
+    def has_effects(self) -> bool:
+        """Whether ``take_effect`` must follow the commit."""
+
+    async def collect(self, call: Call) -> Sequence[Write] | PutRun | WriteSet | None:
+        """Return the writes that must be admitted, or None if the user has written nothing."""
+
+    async def send(self, call: Call, permit: Permit) -> CommitOutcome | None:
+        """Give the admitted writes to the engine. Return None if they must be admitted and sent again."""
+
+    def close(self, outcome: CommitOutcome | None) -> None:
+        """Clean up after ``collect``, whether or not the commit has succeeded."""
+
+    async def take_effect(self, call: Call) -> None:
+        """Apply the committed definitions to the cached catalog, the indexes and the running watches."""
+
+
+class Admission(Protocol):
+    """The checks that can also be made ahead of a commit. ``executor.limits.commit_admission`` describes them."""
 
     async def check_quotas(self, call: Call, writes: WriteSet) -> None: ...
 

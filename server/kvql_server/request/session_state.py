@@ -41,16 +41,24 @@ class Lane:
         "numbers",
         "origin",
         "path",
+        "peer",
         "taken",
         "temporary",
         "transaction",
     )
 
     def __init__(
-        self, namespace: str = "", group: object = None, account: Account | None = None, origin: Origin | None = None
+        self,
+        namespace: str = "",
+        group: object = None,
+        account: Account | None = None,
+        origin: Origin | None = None,
+        peer: str | None = None,
     ) -> None:
         self.namespace = namespace
         self.origin = origin or Origin()
+        self.peer = peer
+        """The client's address for the audit log, or None if the lane isn't audited, as in embedded mode."""
         self.account = account
         """Counts the memory of the user's transactions. None in a store without a server."""
         self.group = self if group is None else group

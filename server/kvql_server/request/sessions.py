@@ -46,6 +46,8 @@ class OpenSession(ABC):
 
     principal: Principal
     """The user with the login to which the session belongs."""
+    peer: str
+    """The client's address with its port, as the audit log shows it."""
 
     def __init__(self, account: Account, address: str) -> None:
         self.account = account

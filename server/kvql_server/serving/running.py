@@ -154,8 +154,9 @@ async def _open_or_forward(settings: Settings, clock: SystemClock, ports: Ports)
 
 
 def _pass_on(settings: Settings, executor: Executor) -> None:
-    """Give the settings that can be reloaded to the parts that keep a copy of them."""
-    executor.meter.log_above(settings.slow_statement_s)
+    """Give the settings that can be reloaded to the parts that keep a copy of them, and to cached statements."""
+    executor.pipeline.policy.renew()
+    executor.pipeline.meter.log_above(settings.slow_statement_s)
     executor.space.limit(settings.max_bytes if executor.peers is None else 0)
     executor.sessions.limit(settings.user_bytes_max, settings.lock_idle_s)
     if (archiving := admin_interface.archiving(executor.engine)) is not None:

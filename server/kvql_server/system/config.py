@@ -9,7 +9,7 @@ import tomllib
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, get_args, get_type_hints
 
 from msgspec.structs import replace
 
@@ -26,18 +26,15 @@ PREFIX: Final = "KVQL_SERVER_"
 FILE: Final = "file"
 Sources: TypeAlias = dict[str, dict[str, Any]]
 """The values that each source gives. A later source overrides the earlier ones."""
-_MAY_BE_ZERO: Final = ("sessions_reserved", "slow_statement_s", "max_bytes")
 _HISTORY_MS_MAX: Final = 36_525 * 86_400_000
 _HISTORY_MEMORY_MIN: Final = 4 * MEBIBYTE
 _SPILL_MIN: Final = 16 * MEBIBYTE
 _TYPE_NAMES: Final = {"bool": "true or false", "int": "an integer", "float": "a number", "str": "a string"}
 _CHOICES: Final = {
-    "sync": ("always", "interval", "checkpoint"),
     "values": ("any", "word"),
     "keys": ("word", "text"),
     "create_namespaces": ("everyone", "administrators"),
     "publish": ("administrators", "owners"),
-    "isolation": ("serializable", "postgres"),
     "log_format": ("text", "json"),
     "log_level": ("debug", "info", "warning", "error"),
     "engine": ("hashtable", "memory"),
@@ -165,7 +162,9 @@ def _checked(name: str, kind: Any, value: Any) -> Any:
     if name == "engine" and isinstance(value, str):
         value = value.rstrip(":")  # accept ``memory:`` as another way to write ``memory``
     kind = kind.removesuffix(" | None")
+    choices = _CHOICES.get(name)
     if kind.startswith("Literal"):
+        choices = get_args(get_type_hints(Settings)[name])
         kind = "str"  # read the value as text here; whether the setting allows it is checked below
     if kind == "float" and type(value) is int:
         value = float(value)
@@ -175,12 +174,11 @@ def _checked(name: str, kind: Any, value: Any) -> Any:
         history_ms(value)
     if name == "max_value_bytes" and value > LARGE_VALUE_BYTES_MAX:
         raise SettingsError(f"setting {name} must not exceed {LARGE_VALUE_BYTES_MAX:,} (16MB)")
-    choices = _CHOICES.get(name)
     if name == "engine" and isinstance(value, str) and value.startswith(("etcd:", *MONGODB)):
         return value  # the URL is checked when the store is opened
     if choices is not None and value not in choices:
         raise SettingsError(f"setting {name} must be one of {', '.join(choices)}, not {value!r}")
-    if name in _MAY_BE_ZERO and value == 0:
+    if value == 0 and (name == "sessions_reserved" or getattr(Settings(), name) == 0):
         return value
     if kind in ("int", "float") and not value > 0:
         raise SettingsError(f"setting {name} must be greater than 0")

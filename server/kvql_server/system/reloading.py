@@ -1,7 +1,8 @@
 """Read the settings of a running server again, after SIGHUP.
 
 All parts of a server share one ``Settings``, and this module changes it in place. So a setting belongs in ``RELOADED``
-only if its users read it each time, or if a function that ``Reloader.follow`` has got passes it on.
+only if its users read it each time, or if a function that ``Reloader.follow`` has got passes it on. Rules and the
+planner count as reading it each time, because a cached statement notices the change (``system.policy``).
 """
 
 from __future__ import annotations

@@ -17,6 +17,8 @@ _RELOADED = """
 """
 RELOADED = frozenset(_RELOADED.split())
 """The settings that SIGHUP changes in a running server. Read ``system.reloading`` before you add one."""
+EMBEDDED = ("history", "keys")
+"""The settings that an embedded store reads from the environment too, besides its ``limits``."""
 
 
 class Settings(Struct, frozen=True):

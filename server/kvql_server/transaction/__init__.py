@@ -16,7 +16,7 @@ each job. Each part uses only those above it in this list::
     writing    writing            accepts writes, and remembers those that must be checked
     indexes    index_use          finds pairs by indexes, builds indexes, and checks unique ones
 
-For example, ``UPDATE t SET n = n + 1 WHERE id = 7`` calls ``open``, ``get``, ``put`` and ``commit``. ``reading`` finds
+For example, ``UPDATE t SET n = n + 1 WHERE id = 7`` calls ``open``, ``get`` and ``put``. ``reading`` finds
 that the transaction has not written the row, so it reads the snapshot and records the row's revision in ``guards``.
 ``writing`` checks the user's privileges and adds the new row to ``writes``. ``committing`` then gives the guards and
 the writes to the engine.
@@ -28,7 +28,7 @@ them to the engine. On the fast path, ``fast_path_reads`` and ``fast_path_transa
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterable, Sequence
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager
 from copy import copy
 from typing import TYPE_CHECKING, Any
 
@@ -40,7 +40,7 @@ from kvql_server.engines.row_layouts import Conversion
 from kvql_server.model.permitted_key_ranges import Range, Reach
 from kvql_server.transaction.committing import Commit, remove_file
 from kvql_server.transaction.conflicts import duplicate_error
-from kvql_server.transaction.interfaces import Admit, Decided, SharedSnapshot, Work
+from kvql_server.transaction.interfaces import Decided, SharedSnapshot
 from kvql_server.transaction.opened_namespaces import Names
 from kvql_server.transaction.read_set import Guards
 from kvql_server.transaction.reading import Reading
@@ -50,15 +50,10 @@ from kvql_server.transaction.write_set import WriteSet
 from kvql_server.transaction.writing import Writing
 
 if TYPE_CHECKING:
-    from kvql_server.engines.index_entries import Index
     from kvql_server.transaction.index_use import IndexUse
     from kvql_server.transaction.pending_constraint_checks import Checks
     from kvql_server.transaction.read_digest import ReadDigest
     from kvql_server.transaction.sequence_jumps import PendingJump
-
-
-def _unchecked(writes: object) -> AbstractAsyncContextManager[None]:
-    return nullcontext()
 
 
 class Transaction:
@@ -77,7 +72,6 @@ class Transaction:
     __slots__ = (
         "_closed",
         "_indexes",
-        "created_indexes",
         "digest",
         "failed",
         "failure",
@@ -108,8 +102,6 @@ class Transaction:
         self.reading = Reading(self.names, self.snapshots, self.writes, self.guards, user)
         self.writing = Writing(self.reading, read_only, is_block)
         self._indexes: IndexUse | None = None
-        self.created_indexes: list[Index] = []
-        """The indexes that the commit has created. Pass them to ``IndexUse.save_created``."""
         self.digest: ReadDigest | None = None
         """What the client has read. It is None unless the client can write after it has seen a result."""
         self.user = user
@@ -354,44 +346,24 @@ class Transaction:
 
     # ── its end ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def commit(
-        self, *, at_once: bool = False, admit: Admit = _unchecked, work: Work | None = None
-    ) -> int | Conflict:
-        """Commit and close the transaction. Returns the revision of the commit. Without writes, this is the newest
-        revision that was read. If another commit has changed what the transaction has read, writes nothing and returns
-        the conflict. Raises error 23505 if a unique index forbids a write.
+    def new_commit(self, *, at_once: bool) -> Commit:
+        """Return the object that gives the writes to the engine. Its methods need a permit from ``Pipeline.commit``.
 
-        Set ``at_once`` only if no other request has run since the transaction began. Pass ``Call.admitted`` for the
-        writes of a user; the server's own records need no admission. With ``work``, other requests can run during a
-        large commit.
+        Set ``at_once`` only if no other request has run since the transaction began."""
+        time = self.time if at_once else 0
+        return Commit(self.snapshots, self.guards, self.writes, self.user, self.idempotency_key, time, self.close)
+
+    async def commit_own_records(self) -> int | Conflict:
+        """Commit a small transaction in which the server maintains its own records, such as logins and counters.
+
+        No limit applies to it, so a user's writes must go through ``Pipeline.commit`` instead. Return the revision of
+        the commit, or the conflict if another commit has changed what the transaction has read.
         """
         if not self.writes:
             return self.revision
-        time = self.time if at_once else 0
-        commit = Commit(
-            self.snapshots, self.guards, self.writes, self.user, self.idempotency_key, time, admit, self.close
-        )
-        # take the new indexes away, because closing the transaction would remove them
-        if self.has_built_indexes and self.abilities.is_shared:
-            await self.indexes.rebuild_lost(base.at_once)
-        built: list[Index] = [] if self._indexes is None else self._indexes.take_built()
-        outcome: base.CommitOutcome | None = None
-        try:
-            if work is not None and self.writes.is_spilled:
-                outcome = await commit.in_bulk(built, work)
-            elif work is not None and work.yields and self.is_large:
-                outcome = await commit.in_pages(work)
-            else:
-                outcome = await commit.at_once(work)
-        finally:
-            if built:
-                self.indexes.end_building(built, committed=type(outcome) is int)
-                self.created_indexes = built
-        if not isinstance(outcome, Duplicate):
-            return outcome
-        if work is not None:
-            work.saw(self.snapshots.engine.indexes.pairs.revision)  # the error shows the newest state
-        raise duplicate_error(outcome, self.names.reaches.get(outcome.namespace))
+        outcome = await self.new_commit(at_once=False).own_records()
+        assert not isinstance(outcome, Duplicate)
+        return outcome
 
     async def commit_apart(self, guard: Guard, write: Put) -> bool:
         """Commit a write at once, outside this transaction. Return False if its guard fails, or the disk is full."""

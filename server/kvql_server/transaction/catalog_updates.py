@@ -29,7 +29,7 @@ async def change(engine: Engine, user: str, act: Callable[[Transaction], Awaitab
         tries -= 1
         with closing(Transaction(engine, user)) as transaction:
             result = await act(transaction)
-            outcome = await transaction.commit()
+            outcome = await transaction.commit_own_records()
         if not isinstance(outcome, Conflict):
             return result, outcome
         if not tries:

@@ -71,8 +71,8 @@ class Reader:
         self.look_up: Callable[[str, str], Entry | None] = direct.get
         """Does the same as ``get``, for a pair that a range or a search in an index already guards."""
         self.left = 0
-        self.epoch = object()
-        """Is replaced when the catalog may have changed. Until then, a statement need not ``enter`` again."""
+        self.token = object()
+        """Stands for this reader in the functions that have called ``enter``, without keeping its pairs in memory."""
         self.writes: Sequence[Put | Delete] = ()
         """The writes of the last statement. They are not applied yet."""
         self.comment = ""

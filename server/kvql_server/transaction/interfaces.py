@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager
 from typing import Protocol, TypeAlias, TypeVar
 
 from kvql.support.records import NamedTuple
 from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Entry, Order, Page, Put, Snapshot
 from kvql_server.engines.row_layouts import Conversion
-from kvql_server.transaction.write_set import Own, WriteSet
+from kvql_server.transaction.write_set import Own
 
 T = TypeVar("T")
 
@@ -32,11 +31,6 @@ class Permit(NamedTuple):
 
     disk: FullDisk
     bookkeeping: Bookkeeping | None = None
-
-
-Admit: TypeAlias = Callable[[Sequence[base.Write] | WriteSet], AbstractAsyncContextManager[Permit | None]]
-"""Checks the writes of a commit, which is then made inside the ``with`` block
-(``executor.limits.commit_admission``)."""
 
 
 class Work(Protocol):

@@ -132,6 +132,26 @@ def test_loads_store_what_small_batches_do(tmp_path, monkeypatch, commits, file,
     assert sound(tmp_path / "loaded")
 
 
+def test_a_valid_reference_to_the_same_table_gets_no_load(tmp_path, commits):
+    rows = [f"{number},{max(1, number - 1)},note{number}" for number in range(1, ROWS + 1)]
+    (tmp_path / "rows.csv").write_text("\n".join(["id,boss,note", *rows]) + "\n", encoding="utf-8")
+    with connect(tmp_path, schema="CREATE TABLE t (id int PRIMARY KEY, boss int REFERENCES t, note text)") as con:
+        assert con.execute("IMPORT FROM 'rows.csv' INTO t").rowcount == ROWS
+    assert commits == []
+
+
+def test_a_bulk_write_with_declared_fields_checks_its_keys(tmp_path, commits):
+    rows = [(f"k{number}" if number != 150 else "two words", {"n": number}) for number in range(ROWS)]
+    with connect(tmp_path, schema="CREATE NAMESPACE t (n int); USE t") as con:
+        with pytest.raises(kvql.Error, match="two words"):
+            con.execute("PUT " + ", ".join(["? ?"] * ROWS), [part for row in rows for part in row])
+        lines = [json.dumps({"id": key, **value}) for key, value in rows]
+        (tmp_path / "rows.jsonl").write_text("\n".join(lines) + "\n", encoding="utf-8")
+        con.execute("ALTER TABLE t ADD COLUMN id text")
+        assert con.execute(f"IMPORT FROM 'rows.jsonl' INTO t KEY id {SKIP}").rowcount == ROWS - 1
+        assert con.execute("SELECT count(*) FROM t WHERE n = 150").fetchall() == [(0,)]
+
+
 def test_all_loads_of_an_import_are_undone_together(tmp_path, commits):
     write_rows(tmp_path / "rows.csv")
     with connect(tmp_path, schema=KEYED) as con:

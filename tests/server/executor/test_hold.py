@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from kvql_server.engines.base import Conflict
 from kvql_server.executor.retry_policy import TRIES_FREE
-from kvql_server.transaction import Transaction
+from kvql_server.executor.transactions.transaction_commit import TransactionCommit
 
 from kvql.compiler import compile_statement
 from kvql.parser import parse
@@ -25,15 +25,15 @@ PAIRS = 5_000
 @pytest.mark.parametrize(("free_s", "expected"), [(0.0, 1), (WAIT_S, TRIES_FREE)])
 async def test_a_mass_update_beside_writers(free_s: float, expected: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvql_server.executor.retry_policy.FREE_S", free_s)
-    conflicts, commit = 0, Transaction.commit
+    conflicts, commit = 0, TransactionCommit.send
 
-    async def counted(self: Transaction, **options: Any) -> Any:
+    async def counted(*arguments: Any) -> Any:
         nonlocal conflicts
-        outcome = await commit(self, **options)
+        outcome = await commit(*arguments)
         conflicts += isinstance(outcome, Conflict)
         return outcome
 
-    monkeypatch.setattr(Transaction, "commit", counted)
+    monkeypatch.setattr(TransactionCommit, "send", counted)
     store = BusyStore(engine=as_server("/store", files=Disk()))
     hold = store.executor.hold
 

@@ -10,9 +10,9 @@ from contextlib import contextmanager
 import pytest
 from kvql_server.engines.base import Absent, Conflict
 from kvql_server.executor import lifecycle, on_demand
+from kvql_server.executor.transactions.transaction_commit import TransactionCommit
 from kvql_server.request.errors import Restart
 from kvql_server.system.settings import Settings
-from kvql_server.transaction import Transaction
 
 import kvql
 from kvql import errors
@@ -71,15 +71,15 @@ def test_a_restart_and_an_error_end_the_hold_and_let_others_run_again(monkeypatc
     def state():
         return executor.hold.call is not None, len(blocked)
 
-    async def conflict(transaction, *, work, **_):
-        seen.append((work.yields, *state()))
+    async def conflict(pending, call, permit):
+        seen.append((call.work.yields, *state()))
         if len(seen) == 18:
             raise Restart
-        return Conflict(guard=Absent(transaction.storage("t"), "a"), index=0)
+        return Conflict(guard=Absent(pending._transaction.storage("t"), "a"), index=0)
 
     monkeypatch.setattr("kvql_server.executor.retry_policy.FREE_S", float("inf"))
     monkeypatch.setattr(executor.engine.fetcher, "blocking", blocking)
-    monkeypatch.setattr(Transaction, "commit", conflict)
+    monkeypatch.setattr(TransactionCommit, "send", conflict)
     with pytest.raises(kvql.Error) as caught:
         store.run("DELETE a")
     assert caught.value.sqlstate == errors.CONFLICT

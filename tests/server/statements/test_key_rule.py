@@ -27,6 +27,7 @@ from kvql.v1 import kvql_pb2 as pb
 from tests.repetitions import enough
 from tests.server.busy import GAP_MAX_S, BusyStore
 from tests.server.frontends.grpc.test_watch_wire import Watch, watch
+from tests.server.here import use_settings
 from tests.server.model.test_validation import commands
 from tests.server.support import Wire, command, get, put
 from tests.server.timed import ENGINES, TimedStore
@@ -240,7 +241,7 @@ def test_the_hint_reveals_nothing_about_other_users(store: TimedStore) -> None:
 
 def test_the_servers_setting_applies_to_new_namespaces(store: TimedStore) -> None:
     store("USE old; PUT a 1; CREATE NAMESPACE words WITH (keys = 'word')")
-    store.executor.settings = Settings(keys="text")
+    use_settings(store.executor, Settings(keys="text"))
     store.executor.access = type(store.executor.access)(store.executor.catalog, store.executor.settings, "main")
     assert store.first.refusal("USE main; GET a.b").sqlstate == "02000"
     store(
@@ -251,7 +252,7 @@ def test_the_servers_setting_applies_to_new_namespaces(store: TimedStore) -> Non
         assert store.first.refusal(f"USE {name}; PUT a.b 1").sqlstate == "22023"
     store("ALTER NAMESPACE words SET (keys = NULL); USE words; PUT a.b 1")
     assert store("DESCRIBE words")[:3] == [("owner", None, "admin"), ("setting", "keys", "text"), ("pairs", None, "1")]
-    store.executor.settings = Settings()
+    use_settings(store.executor, Settings())
     store.executor.access = type(store.executor.access)(store.executor.catalog, store.executor.settings, "main")
     store("USE made; PUT c.d 1")
 

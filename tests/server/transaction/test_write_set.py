@@ -168,7 +168,7 @@ def test_a_read_only_transaction_remembers_no_reads() -> None:
     with pytest.raises(Error, match="25006"):
         transaction.put("a", "k", 1, None)
     assert not transaction.guards.reads.keys and not transaction.guards.reads.ranges
-    assert step(transaction.commit()) == transaction.revision
+    assert step(transaction.commit_own_records()) == transaction.revision
     transaction.close()
 
 

@@ -1,6 +1,6 @@
 """Enforce the limits on what a commit may do.
 
-Start with ``commit_admission``. Every commit passes through it, and it consults the other modules:
+Start with ``commit_admission``. ``Pipeline.commit`` asks it about every commit, and it consults the other modules:
 
 - ``growth`` measures how much a commit adds to each namespace.
 - ``quotas`` enforces the limits of a namespace, and ``space`` that of the whole store.

@@ -1,6 +1,6 @@
 """Enforce ``ALTER USER u SET (max_changed_rows = n)``, the most rows that one commit of a *limited user* may change.
 
-``Admission`` calls ``check`` before every commit of such a user. The fast paths don't commit for limited users, so
+``Pipeline.commit`` reaches ``check`` for every commit of such a user. The fast paths don't commit for limited users, so
 nothing gets past it. The same call asks ``reversibility`` whether an administrator could undo the commit.
 ``review_budget`` uses the same count for ``max_unreviewed_rows``.
 

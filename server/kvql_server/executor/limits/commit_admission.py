@@ -1,4 +1,4 @@
-"""Decide whether a commit may go to the engine. Every write path asks ``Admission``.
+"""Decide whether a commit may go to the engine. ``Pipeline.commit`` asks ``Admission`` before every write.
 
 A commit must meet four conditions, in this order:
 
@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
-from typing import Any
+from typing import Any, Final
 
 from kvql.errors import Error
 from kvql.result import Notice
@@ -31,10 +31,14 @@ from kvql_server.executor.limits.space import Space
 from kvql_server.executor.locking.write_block import Hold
 from kvql_server.request.context import Call
 from kvql_server.request.errors import NotAdmitted
-from kvql_server.request.session_state import Lane
 from kvql_server.request.sessions import Sessions
 from kvql_server.transaction.interfaces import Permit, Work
 from kvql_server.transaction.write_set import WriteSet
+
+_SHORT_BYTES_MAX: Final = 32 << 20
+"""No statement without a transaction writes more than this."""
+_PAIR_OVERHEAD: Final = 200
+"""More than a transaction adds to the size of each pair when it enforces ``statement_bytes_max``."""
 
 
 class Admission:
@@ -48,11 +52,13 @@ class Admission:
         self._sessions = sessions
         self._permit = Permit(self)
 
-    def is_clear(self, lane: Lane, writes: Sequence[Write]) -> bool:
+    def is_clear(self, call: Call, writes: Sequence[Write]) -> bool:
         """Return whether it is quickly seen that ``admitted`` has nothing to do, before or after the commit."""
         if self._files is not None and not self._files.has_all(writes):
             return False
-        account = lane.account
+        if call.settings.statement_bytes_max < _SHORT_BYTES_MAX:
+            return False
+        account = call.lane.account
         if account is not None and (
             account.rows_max is not None or self._hold.call is not None or self._sessions.locks.lockers
         ):
@@ -60,14 +66,17 @@ class Admission:
         return not self._space.is_limited or self._space.fits(writes)
 
     def admitted(
-        self, call: Call, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool = True
+        self, call: Call, writes: Sequence[Write] | PutRun | WriteSet | None, *, has_locks: bool
     ) -> AbstractAsyncContextManager[Permit]:
         """Check some writes. Commit them inside the ``with`` block, and let no other request run before that.
 
         Pass a large transaction as its ``WriteSet``. With ``has_locks``, raise 53400 if there is no space. A fast path
-        has no locks, and gets ``NotAdmitted`` instead of any wait or refusal.
+        has no locks, and gets ``NotAdmitted`` instead of any wait or refusal. None stands for a commit that has no
+        writes of the user.
         """
-        if has_locks and type(writes) is list and not self._space.is_limited and self.is_clear(call.lane, writes):
+        if writes is None:
+            return nullcontext(self._permit)
+        if has_locks and type(writes) is list and not self._space.is_limited and self.is_clear(call, writes):
             return nullcontext(self._permit)
         return self._checked(call, writes, has_locks)
 
@@ -93,6 +102,8 @@ class Admission:
                     place.leave()
                 elif not call.work.runs_alone and self._hold.call is not call:  # other users would have to wait too
                     await place.wait(call)
+            if not (has_locks or isinstance(writes, WriteSet)) and _may_be_too_large(call, writes):
+                raise NotAdmitted
             await self._fetch(writes)
             if locks is not None:
                 assert not isinstance(writes, WriteSet)  # only transactions are large
@@ -139,7 +150,7 @@ class Admission:
     async def preview_limit(self, call: Call, writes: WriteSet) -> list[Notice]:
         """Check uncommitted writes against the user's row limits, as ``changed_rows.preview`` does."""
         account = call.lane.account
-        if account is None or account.rows_max is None:
+        if account is None or not call.is_limited:
             return []
         from kvql_server.executor.limits.changed_rows import preview
 
@@ -194,3 +205,15 @@ class Admission:
             if has_locks:
                 raise
             raise NotAdmitted from None  # some of the statements may still fit
+
+
+def _may_be_too_large(call: Call, writes: Sequence[Write] | PutRun) -> bool:
+    """Return whether a statement may exceed ``statement_bytes_max``, which only a transaction enforces exactly."""
+    bytes_max = call.settings.statement_bytes_max
+    if bytes_max >= _SHORT_BYTES_MAX:
+        return False
+    if isinstance(writes, PutRun):
+        sizes = list(map(pair_bytes, writes.keys, writes.values))
+    else:
+        sizes = [pair_bytes(one.key, getattr(one, "value", None)) for one in writes if not isinstance(one, Clear)]
+    return sum(sizes) + _PAIR_OVERHEAD * len(sizes) > bytes_max

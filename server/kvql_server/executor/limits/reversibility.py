@@ -31,17 +31,6 @@ from kvql_server.sql.history import retention
 from kvql_server.system.user_limits import MAX_CHANGED_ROWS, irreversible
 from kvql_server.transaction.sequence_jumps import SKIPPED
 
-HARMLESS: Final = frozenset({
-    "get", "has", "list", "select", "assertion", "watch", "use", "namespaces", "describe", "show_create",
-    "show_history", "show_diff", "access_list", "check_access", "transaction", "lock", "set_constraints", "cancel",
-    "show_prefixes",
-})  # fmt: skip
-"""The commands that change nothing in the store."""
-WRITES: Final = frozenset({
-    "write", "delete", "rename", "expire", "push", "pop", "insert", "update_rows", "delete_rows", "merge",
-    "writing_select", "restore", "restore_revision", "transfer",
-})  # fmt: skip
-"""The commands whose effects ``check_commit`` sees in full, whichever clauses they have."""
 DEFINITIONS: Final = Handled(
     CreateNamespaceCommand="namespace if_not_exists option_names option_values fields table constraints select "
     "no_data on_commit unlogged tuning queue",
@@ -61,7 +50,7 @@ DEFINITIONS: Final = Handled(
     CreateTypeCommand="name labels",
     CommentCommand="kind name part text",
 )
-"""The other reversible commands, each with the fields that it may have."""
+"""The reversible definitions, each with the fields that it may have."""
 _ACTIONS: Final = frozenset(map(pb.Alteration.Action.Value, (
     "ADD_COLUMN", "DROP_COLUMN", "RENAME_COLUMN", "SET_TYPE", "SET_DEFAULT", "DROP_DEFAULT", "SET_NOT_NULL",
     "DROP_NOT_NULL", "ADD_IDENTITY", "DROP_IDENTITY", "ADD_CONSTRAINT", "DROP_CONSTRAINT", "RENAME_CONSTRAINT",
@@ -92,9 +81,7 @@ _PHRASES: Final = {
 
 
 def check_request(call: Call, command: str) -> None:
-    """Raise 42501 unless a statement is known to be reversible."""
-    if command in HARMLESS or command in WRITES or call.request.mode == pb.MODE_EXPLAIN:
-        return
+    """Raise 42501 unless a definition is known to be reversible. ``executor.rules`` lists the other commands."""
     message = getattr(call.request, command)
     if not DEFINITIONS.covers(message):
         raise _forbidden(call, _phrase_for(command, message))

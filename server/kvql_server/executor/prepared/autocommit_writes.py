@@ -5,7 +5,7 @@ A write usually has a transaction. A short one can do without, because nothing e
 ``statements.write.put_batch_execution`` checks them against one snapshot, and gives the engine all their commits in one
 call (ADR 3, 17, 23). In a folder, a large write set *spills* to a temporary file (``transaction.spilled``), and its
 commit is written as layers (``maintenance.bulk``, ADR 43). All ways ask ``statements.write.pair_validation`` whether a
-pair may be stored, and ``executor.limits.commit_admission`` whether their commit may go on: it checks files, the hold
+pair may be stored, and commit through ``Pipeline.commit``, whose admission checks files, the hold
 of a long statement, locks and space, and afterwards lets a full cache evict. Other consecutive small writes only share
 their wait for the disk or for MongoDB (``LocalSession.execute_group``, ``executor.transactions.groups``).
 """

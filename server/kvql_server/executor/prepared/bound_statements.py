@@ -6,6 +6,7 @@ execution passes its values straight to the function in the plan cache (ADR 31).
 
 from __future__ import annotations
 
+import math
 from time import monotonic
 from typing import Any
 
@@ -19,8 +20,8 @@ from kvql_server.executor.prepared import cache_lookup, fast_requests
 from kvql_server.request.context import Call
 from kvql_server.request.running_request import Work
 from kvql_server.request.session_state import Lane
-from kvql_server.sql import resolving
 from kvql_server.statements.prepared.plan_cache import fingerprint_of
+from kvql_server.system.policy import PolicyStamp
 from kvql_server.transaction import Transaction
 
 
@@ -33,6 +34,14 @@ class Repeated:
         self._request = request
         self._fingerprint, self._holes = fingerprint_of(request, lane.namespace)
         self._is_handled = fast_requests.HANDLED.covers(request)
+        self._stamp: PolicyStamp | None = None
+
+    def is_reusable(self, lane: Lane, principal: Principal) -> bool:
+        """Return False if the rules must see the values of each execution, which ``run`` and ``steps`` hide."""
+        pipeline = self._executor.pipeline
+        if self._stamp is None or not self._stamp.holds(pipeline.policy):
+            self._stamp = pipeline.authorize_reuse(self._executor.call(self._request, lane, principal, Work(math.inf)))
+        return self._stamp.is_reusable
 
     async def run(self, lane: Lane, principal: Principal, values: list[Any], limit_s: float) -> Result | None:
         """Run the statement on the fast path, within a time limit. After None, give ``steps`` to the executor."""
@@ -56,15 +65,22 @@ class Repeated:
             )
             if result is not None:
                 return result
-            await self._bind(transaction, call, values)
+            self._bind(call, values)
             return await executor.statement(template.command)(transaction, call)
 
         return Steps(statement, 1, template.writes, fingerprint=self._fingerprint)
 
-    async def _bind(self, transaction: Transaction, call: Call, values: list[Any]) -> None:
+    def request_for_steps(self, values: list[Any]) -> pb.Request:
+        """Return the request to execute with ``steps``. If the statement ``is_reusable``, its values don't matter."""
+        return self._request
+
+    def _bind(self, call: Call, values: list[Any]) -> None:
+        call.request = call.statement = self._bound(values)
+
+    def _bound(self, values: list[Any]) -> pb.Request:
         request = self._template.bind(values)
         request.has_parameters = bool(values)
-        call.request = call.statement = request
+        return request
 
     def _filled(self, values: list[Any]) -> list[Any]:
         """Return the values of all holes, also of those that never change."""
@@ -97,9 +113,12 @@ class OnPath(Repeated):
 
         return Steps(statement, 1, usual.writes)
 
-    async def _bind(self, transaction: Transaction, call: Call, values: list[Any]) -> None:
-        await super()._bind(transaction, call, values)
-        await resolving.resolve(transaction, call)
+    def request_for_steps(self, values: list[Any]) -> pb.Request:
+        """Always include the values, because a rule may only ask for them once the names have been resolved."""
+        return self._bound(values)
+
+    def _bind(self, call: Call, values: list[Any]) -> None:
+        """The call already has the values, and its names are resolved."""
 
     def _is_resolved(self) -> bool:
         return self._resolved_for is not None and self._state() == self._resolved_for
@@ -107,4 +126,4 @@ class OnPath(Repeated):
     def _state(self) -> object:
         """Return what the meaning of the names depends on, or None in a transaction, which has its own catalog."""
         io = self._executor.fast_path.reader(monotonic()) if self._lane.transaction is None else None
-        return None if io is None else (io.epoch, self._lane.path.schemas)
+        return None if io is None else (self._executor.pipeline.policy.version, self._lane.path.schemas)

@@ -207,7 +207,7 @@ async def _call(
     prepares: bool,
 ) -> Result | None:
     is_shared, command = not call.principal.local, call.request.WhichOneof("command") or ""
-    inside = InTransaction(transaction, io, call.lane)
+    inside = InTransaction(transaction, io, call)
     took_s = 0.0
     notes: list[Notice] = []
 

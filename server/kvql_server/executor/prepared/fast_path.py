@@ -3,8 +3,9 @@
 A statement that touches few pairs and needn't wait can read the newest pairs, collect its writes, and commit once. It
 needs no snapshot and no guards, because nothing else runs in between: the event loop ensures this on a server, and the
 store's lock in embedded mode. In a transaction, it uses that transaction's snapshot and guards (``in_transaction``).
-Privileges and rules are cached until the catalog changes. **Anything unusual takes the general path, before it has had
-any effect.** So errors, notices and lock waits have one source.
+It was authorized when it was prepared, and is checked again when the policy version changes (``executor.pipeline``).
+**Anything unusual takes the general path, before it has had any effect.** So errors, notices and lock waits have one
+source.
 
 **Every prepared statement passes through one gate, ``FastPath.attempt``.** An entrance only finds the statement and its
 values, and waits until ``Work.revision`` is durable before it answers:
@@ -21,6 +22,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import closing
 from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import Struct
 
 from kvql.errors import Error
 from kvql.protocol.commands import COMMANDS
@@ -44,13 +47,38 @@ if TYPE_CHECKING:
     from kvql_server.request.running_request import Freshness
     from kvql_server.statements.prepared.plan_cache import Statement
     from kvql_server.transaction.fast_path_reads import Reader
+    from kvql_server.transaction.interfaces import Permit
 
 Committing = Coroutine[Any, Any, Result | None]
 """The commit of a write that has run. The caller must await it before anything else uses the store."""
 
 _WRITES: Final = frozenset(name for name, command in COMMANDS.items() if command.writes)
-_WRITTEN_BYTES_MAX: Final = 32 << 20
-"""No short statement writes more. A server with a lower ``statement_bytes_max`` must count in a transaction."""
+
+
+class ShortCommits(Struct):
+    """A ``PendingCommit`` for writes that need no guards, because nothing has been committed since ``read_at``."""
+
+    commits: Sequence[base.Transaction]
+    writes: Sequence[base.Write]
+    key: Key | None
+    io: Reader
+    read_at: int
+    has_locks: bool = False
+    has_effects: bool = False
+
+    async def collect(self, call: Call) -> Sequence[base.Write]:
+        return self.writes
+
+    async def send(self, call: Call, permit: Permit) -> base.CommitOutcome:
+        if self.io.direct.newest().revision != self.read_at:
+            raise NotAdmitted  # another commit came while the admission waited for a file
+        return (await call.engine.commit_many(self.commits))[-1]
+
+    def close(self, outcome: base.CommitOutcome | None) -> None:
+        """The fast path has nothing to clean up."""
+
+    async def take_effect(self, call: Call) -> None:
+        """The fast path changes no definitions."""
 
 
 class FastPath:
@@ -59,7 +87,8 @@ class FastPath:
 
     def __init__(self, executor: StoreServices, kind: type[Reader] | None = None) -> None:
         self._executor = executor
-        self._meter = executor.meter
+        self._pipeline = executor.pipeline
+        self._policy = executor.pipeline.policy
         self._kind = kind
         self.postponed: Postponed | None = None
         """In a folder, takes the place of the commits of counters. Set it only while holding the write lock."""
@@ -87,7 +116,7 @@ class FastPath:
         """Check the lane, run a statement's function, and count it. Return None if it must take the general path.
 
         A write outside a transaction returns its commit, which may have to wait for a file. Only that can raise an
-        error. The function itself checks that the privileges and definitions from which it was made still hold.
+        error. ``Statement.run`` checks that the privileges, definitions and settings of the function still hold.
 
         In embedded mode, ``shield`` protects the steps that a signal handler must not interrupt, and ``has_caught_up``
         says whether the caller has applied the commits of other processes.
@@ -107,7 +136,7 @@ class FastPath:
                     return None
                 if writes:
                     return self._write(call, command, statement, values, begun_s, io)
-                result = statement.run(io, values)
+                result = statement.run(io, values, self._policy)
                 if is_served and command == "get" and result is not None:
                     _lower_revision(call, io, statement, values[0], result)
         except (Unusual, Error, base.EngineError):
@@ -116,7 +145,7 @@ class FastPath:
             work = call.work
             if result.revision > work.revision:
                 work.revision = result.revision
-            self._meter.succeeded(command, begun_s, call, result, work.fingerprint)
+            self._pipeline.finish(call, command, begun_s, result)
         return result
 
     def _run_in_transaction(
@@ -163,14 +192,17 @@ class FastPath:
             if key is not None and not key.is_new(io.direct.get(SYSTEM_NAMESPACE, key.name)):
                 return None  # the client has sent this write before
         io.comment = lane.origin.comment
-        result = statement.run(io, values)
-        if result is None or statement.needs_transaction(io):
+        result = statement.run(io, values, self._policy)
+        prepared = statement.last
+        if result is None or prepared is None:
             return None
+        if prepared.limits_keys or (prepared.table and prepared.unchecked(io)):
+            return None  # only a transaction checks the privileges on single keys, and enforces constraints
         if result.columns is not None:
             call.work.check_reply(list(result.rows))
-        return self._finish(call, command, statement, result, begun_s, io, key)
+        return self._commit_and_finish(call, command, statement, result, begun_s, io, key)
 
-    async def _finish(
+    async def _commit_and_finish(
         self,
         call: Call,
         command: str,
@@ -196,22 +228,21 @@ class FastPath:
                 if call.request.call_id:
                     line = with_call(line, call.call_line)
                 commit = base.Transaction((), writes, io.user, origin.comment, b"", now, line, origin.text, began=now)
-                result.revision = await self.commit(call, io, (commit,), writes)
+                result.revision = await self.commit(call, io, (commit,), writes, key)
                 if not result.revision:
                     return None
         except Error as e:
-            self._meter.ended(command, begun_s, call, e, work.fingerprint)
+            self._pipeline.finish(call, command, begun_s, e)
             raise
         if own:
             result.committed = result.revision
         if key is not None:
-            key.committed()
             self._pass_outcome(own, read_at, result.revision)
         if taken:
             call.lane.taken |= taken
         work.revision = result.revision
         work.is_done = result.columns is not None
-        self._meter.succeeded(command, begun_s, call, result, work.fingerprint)
+        self._pipeline.finish(call, command, begun_s, result)
         return result
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
@@ -229,7 +260,7 @@ class FastPath:
         if io.direct.revision != self._checked_at:
             changed = io.direct.changed(SYSTEM_NAMESPACE)
             if changed != self.catalog_revision:
-                io.epoch = object()  # all kept rights and rules must be checked again
+                self._policy.renew()
                 self.catalog_revision = changed
             self._checked_at = io.direct.revision
         return io
@@ -237,6 +268,7 @@ class FastPath:
     def _new_reader(self, shield: Any) -> Reader | None:
         engine = self._executor.engine
         self._checked_at = -1
+        self._policy.renew()  # the store may have been reopened
         try:
             with closing(engine.snapshot()) as snapshot:
                 direct = None if engine.failed else snapshot.direct(shield)
@@ -270,7 +302,7 @@ class FastPath:
             direct, user, executor.clock.statement_time
         )
         if (changed := direct.changed(SYSTEM_NAMESPACE)) != self.catalog_revision:
-            io.epoch = object()
+            self._policy.renew()
             self.catalog_revision = changed
         io.user = user
         return io
@@ -293,27 +325,21 @@ class FastPath:
             self._checked_at = self.catalog_revision = revision
 
     async def commit(
-        self, call: Call, io: Reader, commits: Sequence[base.Transaction], writes: Sequence[base.Write]
+        self,
+        call: Call,
+        io: Reader,
+        commits: Sequence[base.Transaction],
+        writes: Sequence[base.Write],
+        key: Key | None = None,
     ) -> int:
-        """Give the engine some commits without guards, and return the revision of the last. ``writes`` are those of
-        them all. Return 0 if nothing was committed. If a unique index may refuse a commit, it must be the only one."""
-        executor = self._executor
-        if executor.settings.statement_bytes_max < _WRITTEN_BYTES_MAX and call.is_served:
-            return 0
+        """Pass some commits to the pipeline, and return the revision of the last, or 0 if the general path must take
+        over. ``writes`` are those of them all. If a unique index may refuse a commit, it must be the only one."""
         try:
-            if executor.admission.is_clear(call.lane, writes):
-                outcomes = await executor.engine.commit_many(commits)
-            else:
-                read_at = io.direct.revision
-                async with executor.admission.admitted(call, writes, has_locks=False):
-                    if io.direct.newest().revision != read_at:
-                        raise NotAdmitted  # another commit came while it waited for a file
-                    outcomes = await executor.engine.commit_many(commits)
+            revision = await self._pipeline.commit(call, ShortCommits(commits, writes, key, io, io.direct.revision))
         except (NotAdmitted, base.StoreFull):
             return 0
         except base.EngineError as e:
             raise engine_error(e) from e
-        revision = outcomes[-1]
         return revision if type(revision) is int else 0
 
 

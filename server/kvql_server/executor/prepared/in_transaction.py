@@ -26,7 +26,6 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.executor import lifecycle, on_demand
 from kvql_server.request.context import STATEMENT_TIME, Call
 from kvql_server.request.running_request import Work
-from kvql_server.request.session_state import Lane
 from kvql_server.statements.prepared import policy
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.fast_path_reads import Reader, TransactionReader, reader_of
@@ -42,12 +41,13 @@ if TYPE_CHECKING:
 class InTransaction:
     """Runs the functions of one lane, for as long as its transaction stays at the snapshot of ``io``."""
 
-    __slots__ = ("_lane", "_reads", "_used_s", "io", "transaction")
+    __slots__ = ("_lane", "_policy", "_reads", "_used_s", "io", "transaction")
 
-    def __init__(self, transaction: Transaction, io: TransactionReader, lane: Lane) -> None:
+    def __init__(self, transaction: Transaction, io: TransactionReader, call: Call) -> None:
         self.transaction = transaction
         self.io = io
-        self._lane = lane
+        self._lane = call.lane
+        self._policy = call.pipeline.policy
         self._reads = (0, 0)
         """The mark of the guards before the last function."""
         self._used_s = 0.0
@@ -57,7 +57,7 @@ class InTransaction:
         io = reader_of(transaction, call.clock.statement_time, shield, weighs=call.lane.account is not None)
         if io is None:
             raise Unusual
-        return cls(transaction, io, call.lane)
+        return cls(transaction, io, call)
 
     def run(self, statement: Statement, values: Sequence[Any], *, enters_again: bool = False) -> Result | None:
         """Return the result of a function. After None, the statement is already abandoned."""
@@ -66,13 +66,8 @@ class InTransaction:
         self._used_s = self.transaction.last_used_s
         self._reads = self.transaction.guards.mark()
         io.comment = writes.comment or writes.session_comment
-        if enters_again or SYSTEM_NAMESPACE in writes.writes:  # any statement may have changed the catalog again
-            epoch = io.epoch
-            io.epoch = object()
-            result = statement.run(io, values)
-            io.epoch = epoch
-        else:
-            result = statement.run(io, values)
+        # uncommitted DDL doesn't change the policy version, and any statement may have added more of it
+        result = statement.run(io, values, self._policy, enters_again or SYSTEM_NAMESPACE in writes.writes)
         if result is None:
             self.abandon()
         return result

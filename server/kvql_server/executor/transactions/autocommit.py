@@ -12,14 +12,14 @@ from kvql.errors import Error
 from kvql.result import Result
 from kvql_server.engines import peers
 from kvql_server.engines.admin_interface import file_reading
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Unchanged
+from kvql_server.engines.base import Absent, Conflict, Unchanged
 from kvql_server.executor import lifecycle, on_demand, retry_policy
 from kvql_server.executor.lifecycle import Repeat, Scope
 from kvql_server.executor.locking.write_block import Hold
 from kvql_server.executor.retry_policy import Next
+from kvql_server.executor.transactions.transaction_commit import TransactionCommit
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.errors import Restart
-from kvql_server.sql.history import retention
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import conflict_error
 from kvql_server.transaction.statement_writes import StatementWrites
@@ -140,30 +140,13 @@ class Autocommit(Scope):
         call = self.call
         transaction = self.transaction
         transaction.statement_writes = None
-        has_writes = bool(transaction.writes)  # the stored result does not count
-        if transaction.writes.is_sizable:
-            result.notices += await call.check_undo_room(transaction)
-        if self.key is not None:
-            self.key.remember(transaction, result)
-        call.work.check()
         at_once = retry_policy.commits_at_once(self._conflicts, yields=call.work.yields, takes_locks=self._takes_locks)
-        call.work.is_interruptible = False
-        outcome = await transaction.commit(at_once=at_once, admit=call.admitted, work=call.work)
-        self._close()
+        pending = TransactionCommit(transaction, result, self.key, self._close, at_once=at_once)
+        outcome = await call.pipeline.commit(call, pending)
         if isinstance(outcome, Conflict):
+            self._close()
             await self._after_conflict(outcome)
             raise Repeat
-        if self.key is not None:
-            self.key.committed()
-        call.work.saw(outcome)
-        has_purged = retention.follow(call, transaction.writes.of(SYSTEM_NAMESPACE).values())
-        if transaction.created_indexes:
-            await transaction.indexes.save_created(transaction.created_indexes)
-        if has_purged:
-            await on_demand.dropped.finish_purge(call)
-        result.revision = outcome
-        if has_writes:
-            result.committed = outcome
 
     # ── after an attempt ──────────────────────────────────────────────────────────────────────────────────────
 

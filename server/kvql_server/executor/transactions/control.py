@@ -15,13 +15,14 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Guard, 
 from kvql_server.executor import on_demand
 from kvql_server.executor.locking.write_block import Hold
 from kvql_server.executor.transactions.locking_and_retry import ReadCommitted, Serializable
+from kvql_server.executor.transactions.transaction_commit import TransactionCommit
 from kvql_server.model import common_errors, validation
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.errors import about
 from kvql_server.request.idempotency import Key, fence, refused_inside
 from kvql_server.request.session_state import Lane
-from kvql_server.sql.history import read_digest_recording, retention
+from kvql_server.sql.history import read_digest_recording
 from kvql_server.system.user_limits import Held
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import changed_error, conflict_error
@@ -49,6 +50,7 @@ async def carry_out(call: Call, hold: Hold) -> Result:
     try:
         if call.request.mode:
             on_demand.explain_dry_run.check(call.request.mode, "transaction")
+        call.pipeline.authorize(call)
         if call.request.transaction.action == pb.TransactionCommand.COMMIT:
             if hold.call is not None and lane.transaction is not None:
                 await hold.passed(call, lane.transaction)
@@ -217,12 +219,14 @@ async def _commit(call: Call) -> Result:
             transaction.writes.call_line = call.call_line
         transaction.writes.session_comment = call.lane.origin.comment or transaction.writes.session_comment
     catalog = list(transaction.writes.of(SYSTEM_NAMESPACE).values())
+    block = call.lane.open_block
+    result = Result()
     is_writing = False
     try:
-        if call.lane.open_block.must_fail:
+        if block.must_fail:
             raise changed_error("rows that a statement depends on changed", transaction)
         if has_writes:
-            await call.lane.open_block.before_commit(call)
+            await block.before_commit(call)
         if transaction.has_checks and (transaction.checks.deferred or transaction.checks.unvalidated):
             await on_demand.checking.check_deferred(transaction, call.work.turn)
         if transaction.jumps and has_writes:
@@ -231,21 +235,19 @@ async def _commit(call: Call) -> Result:
             puts = [write for write in catalog if isinstance(write, Put) and write.key.startswith(NAMESPACE)]
             records = {put.key.removeprefix(NAMESPACE): decode(put.value, Namespace) for put in puts}
             transaction.indexes.keep({record.storage_of(name): record.indexes for name, record in records.items()})
-        notices = await call.check_undo_room(transaction) if transaction.writes.is_sizable else []
-        if key is not None and transaction.writes:
+        if key is not None and not transaction.writes:
+            key = None  # repeating this COMMIT would be harmless
+        if key is not None:
             if (known := await key.outcome_by_now(transaction)) is not None:
                 call.work.saw(known.revision)
                 return known
             transaction.read_only = False  # it may have written temporary tables, and must store the outcome
-            key.remember(transaction, Result())
         if has_writes:
             if transaction.reads_committed:
                 await read_digest_recording.forget_purged(transaction)
             read_digest_recording.attach(transaction, call)
         is_writing = True
-        outcome = await transaction.commit(admit=call.admitted, work=call.work)
-        if key is not None and not isinstance(outcome, Conflict):
-            key.committed()
+        outcome = await call.pipeline.commit(call, TransactionCommit(transaction, result, key, call.lane.rollback))
     except errors.Error as e:
         if e.sqlstate == errors.KEY_EXISTS and is_writing and not transaction.reads_committed:
             await _prefer_conflict(transaction, call)
@@ -257,15 +259,7 @@ async def _commit(call: Call) -> Result:
             # the client has sent this COMMIT twice, and the other one was faster, so return its result
             return await _commit_again(call, key)
         raise await _conflict(outcome, transaction, call)
-    call.work.saw(outcome)
-    if transaction.jumps and has_writes:
-        await on_demand.sequences.save_jumps(transaction, call)
-    has_purged = bool(catalog) and retention.follow(call, catalog)
-    if transaction.created_indexes:
-        await transaction.indexes.save_created(transaction.created_indexes)
-    if has_purged:
-        await on_demand.dropped.finish_purge(call)
-    return Result(revision=outcome, committed=outcome if has_writes else 0, notices=notices)
+    return result
 
 
 async def _conflict(conflict: Conflict, transaction: Transaction, call: Call) -> errors.Error:
@@ -306,11 +300,11 @@ async def _commit_again(call: Call, key: Key) -> Result:
             if (known := await key.outcome(transaction)) is not None:
                 return known
             fence(key, transaction)
-            call.work.check()
-            outcome = await transaction.commit(admit=call.admitted, work=call.work)
+            outcome = await call.pipeline.commit(
+                call, TransactionCommit(transaction, Result(), None, transaction.close)
+            )
         if not isinstance(outcome, Conflict):
             key.committed()
-            call.work.saw(outcome)
             raise errors.error(
                 errors.NO_TRANSACTION,
                 "there is no transaction in progress, and none was committed with this key",

@@ -91,12 +91,11 @@ async def _carry_out(executor: StatementRunner, calls: list[Call], steps: Sequen
     outcomes = await _Group(executor, executor.peers, calls, steps).outcomes()
     for call, outcome in zip(calls, outcomes, strict=False):
         kind = call.request.WhichOneof("command") or steps[0].kind
-        if isinstance(outcome, Error):
-            executor.meter.ended(kind, begun_s, call, outcome)
-        else:
+        if isinstance(outcome, Result):
             call.work.saw(outcome.revision)
             call.work.is_done = True
-            executor.meter.succeeded(kind, begun_s, call, outcome)
+        call.work.fingerprint = None  # the statements of a script share their work
+        executor.pipeline.finish(call, kind, begun_s, outcome)
     return outcomes
 
 

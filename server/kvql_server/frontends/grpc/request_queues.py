@@ -106,7 +106,7 @@ class LaneState:
         self._session = session
         self.is_detached = is_detached
         """Whether the lane exists only for one query, whose result may be handed over to a call of its own."""
-        self.lane = Lane(group=session, account=session.account, origin=origin)
+        self.lane = Lane(group=session, account=session.account, origin=origin, peer=session.peer)
         self.waiting: deque[tuple[pb.Request, Work] | None] = deque()
         """The requests that wait, in order. None stands for a request that was refused; an open transaction then counts
         as failed."""

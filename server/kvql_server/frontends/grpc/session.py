@@ -442,7 +442,7 @@ class Session(OpenSession):
         self, state: LaneState, request: pb.Request, work: Work, outcome: Result | Error | None = None
     ) -> None:
         """Carry out one request, unless its outcome is given, and add its responses to the outgoing message."""
-        asked, number = request, 0
+        number = 0
         if request.tell_changed:
             work.on_commit = lambda changed: self._send_progress(request, work, changed, number)
         try:
@@ -452,18 +452,14 @@ class Session(OpenSession):
             if request.standalone or request.WhichOneof("command") == "text":
                 async with contextlib.aclosing(text_statements.in_turns(request, work)) as statements:
                     async for number, one, last in statements:
-                        asked = one.request
                         result = await text_statements.carry_out(self._executor, one, state.lane, self.principal, work)
-                        self._service.note(self.principal.name, self.peer, asked, result, state.lane)
                         await self._answer(state, request, work, result, number, last)
                         number += 1  # an error before the next statement belongs to that one
             else:
                 result = outcome or await self._executor.execute(request, state.lane, self.principal, work)
-                self._service.note(self.principal.name, self.peer, request, result, state.lane)
                 await self._answer(state, request, work, result, 0, True)
         except Exception as e:  # noqa: BLE001 - the exception is logged, and the client gets the id of the log entry
             error = e if isinstance(e, Error) else unforeseen("a request")
-            self._service.note(self.principal.name, self.peer, asked, error, state.lane)
             self._fail(state, request, work, error, number)
 
     async def _answer_at_once(self, state: LaneState, request: pb.Request, work: Work) -> bool:
@@ -474,12 +470,9 @@ class Session(OpenSession):
             )
             if result is None:
                 return False
-            if not request.HasField("get"):
-                self._service.note(self.principal.name, self.peer, request, result, state.lane)
             await self._answer(state, request, work, result, 0, True)
         except Exception as e:  # noqa: BLE001 - the exception is logged, and the client gets the id of the log entry
             error = e if isinstance(e, Error) else unforeseen("a request")
-            self._service.note(self.principal.name, self.peer, request, error, state.lane)
             self._fail(state, request, work, error, 0)
         return True
 

@@ -47,13 +47,14 @@ class OwnCall(OpenSession):
         self, service: Service, context: grpc.aio.ServicerContext[Any, Any], claims: Claims, request: pb.Request
     ) -> None:
         account = service.executor.sessions.account(claims.user)
-        super().__init__(account, host_of(context.peer()))
+        self.peer = context.peer()
+        super().__init__(account, host_of(self.peer))
         self.claims = claims
         self.principal = claims.principal
         self._service = service
         self._context = context
         self._request = request
-        self._lane = Lane(account=account)
+        self._lane = Lane(account=account, peer=self.peer)
         self._work = service.executor.work(request.deadline_ms, account)
         self._work.share(service.scheduler, account)
         self.why: Error | None = None
@@ -89,9 +90,6 @@ class OwnCall(OpenSession):
         self._work.cancel()  # stop the request, because a thread may still work on it after the client has disconnected
         self._work.free()
 
-    def _note(self, request: pb.Request, outcome: Result | Error) -> None:
-        self._service.note(self.claims.user, self._context.peer(), request, outcome, self._lane)
-
 
 class SingleCall(OwnCall):
     """A running call of the gRPC method Execute or Select."""
@@ -101,23 +99,20 @@ class SingleCall(OwnCall):
         await self._confirm_login()
         self._admit()
         request, work, lane = self._request, self._work, self._lane
-        reply, asked = pb.ExecuteReply(), request
+        reply = pb.ExecuteReply()
         room = left = self._service.settings.message_bytes_max - SPARE_BYTES
         try:
             # close the generator at once, because it keeps the parsed message in memory
             async with aclosing(text_statements.in_turns(request, work, alone=True)) as statements:
                 async for number, one, _ in statements:
-                    asked = one.request
                     if left <= SPARE_BYTES:
                         raise _too_large()
                     work.reply_bytes_max = left - SPARE_BYTES
                     result = await self._carry_out(one)
                     left -= await self._add(reply, result, number, left)
-                    self._note(asked, result)
                     if lane.transaction is None:
                         self.complete = number + 1
         except Error as e:
-            self._note(asked, e)
             if request.HasField("text"):
                 e.statement = self.complete
             await self._service.durable(work.revision)
@@ -219,17 +214,15 @@ class SingleCall(OwnCall):
     async def _start(self) -> StartedQuery:
         await self._confirm_login()
         self._admit()
-        asked, work = self._request, self._work
+        work = self._work
         try:
             one = await text_statements.only(self._request, work, _QUERIES)
             if one is None:
                 hint = "use Session or Execute"
                 raise errors.error(errors.NOT_SUPPORTED, "Select requires a single read-only statement", hint=hint)
-            asked = one.request
             await work.turn()
             return StartedQuery(await self._carry_out(one), self._lane, work)
-        except Error as e:
-            self._note(asked, e)
+        except Error:
             await self._service.durable(work.revision)
             raise
 

@@ -35,7 +35,8 @@ class WatchCall(OwnCall):
         try:
             await self._show(request, await self._begin(request, work), work, unsent)
         except Error as e:
-            self._note(request, e)
+            if self._watching is not None:
+                self._watching.close(e)
             await self._service.durable(work.revision)
             raise
         finally:
@@ -49,7 +50,9 @@ class WatchCall(OwnCall):
             raise errors.error(
                 errors.NOT_SUPPORTED, "Watch requires a single WATCH statement", hint="use Session, Execute or Select"
             )
-        result = await text_statements.carry_out(self._service.executor, one, Lane(), self.principal, work)
+        result = await text_statements.carry_out(
+            self._service.executor, one, Lane(peer=self.peer), self.principal, work
+        )
         assert isinstance(result.rows, Watching)
         self._watching = result.rows
         return result

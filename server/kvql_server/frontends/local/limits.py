@@ -9,13 +9,13 @@ from typing import Any, Final
 from kvql import errors
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 from kvql_server.system import budget
+from kvql_server.system.settings import EMBEDDED
 
 MEMORY: Final = "memory_bytes"
 NAMES: Final = (
     MEMORY, "query_bytes_max", "spill_bytes", "temp_bytes_max", "statement_bytes_max", "transaction_bytes_max",
     "transaction_writes_max", "statement_timeout_s", "max_value_bytes",
 )  # fmt: skip
-_SETTINGS: Final = ("keys", "history")
 
 
 def _variable(name: str) -> str:
@@ -23,16 +23,19 @@ def _variable(name: str) -> str:
 
 
 def chosen(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the limits that are given or in the environment, and two settings. Raises 22023 if invalid."""
+    """Return the limits that are given or in the environment, and the ``EMBEDDED`` settings.
+
+    Raises 22023 if one is invalid.
+    """
     out: dict[str, Any] = {name: _value(name, value, name) for name, value in given.items()}
     for name in NAMES:
         if name not in out and (text := os.environ.get(_variable(name))) is not None:
             out[name] = _value(name, text, _variable(name))
-    for name in [name for name in _SETTINGS if _variable(name) in os.environ]:
+    for name in [name for name in EMBEDDED if _variable(name) in os.environ]:
         from kvql_server.system import config
 
         try:
-            out[name] = getattr(config.load({name: os.environ[_variable(name)]}, {}), name)
+            out[name] = getattr(config.load({}, {_variable(name): os.environ[_variable(name)]}), name)
         except config.SettingsError as e:
             raise errors.error(errors.INVALID, str(e)) from None
     return out

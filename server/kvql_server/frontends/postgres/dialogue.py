@@ -171,7 +171,7 @@ class Dialogue:
         shape = statement.shape(statement.columns or (), formats, session.rules)
         if not shape.columns:
             result = await repeated.run(session, values) or await session.run(
-                repeated.first, await session.new_work(), repeated.steps(values)
+                repeated.statement(values), await session.new_work(), repeated.steps(values)
             )
         elif (found := await repeated.read(session, values)) is None:
             return False
@@ -198,7 +198,7 @@ class Dialogue:
         self._fresh = None
         self._connection.out += head
         result = await repeated.run(session, values) or await session.run(
-            repeated.first, await session.short_work(), repeated.steps(values)
+            repeated.statement(values), await session.short_work(), repeated.steps(values)
         )
         for notice in result.notices:
             session.tell(notice)

@@ -87,7 +87,7 @@ class Portal:
             if is_cursor:
                 work.on_result = self._remember_rights
             if repeated is not None and values is not None:
-                one, steps = repeated.first, repeated.steps(values)
+                one, steps = repeated.statement(values), repeated.steps(values)
             else:
                 one, steps = await computed(work, length, statement.compiled, session, self.arguments), None
                 one.request.has_parameters = bool(self.arguments)

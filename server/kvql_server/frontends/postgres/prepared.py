@@ -146,8 +146,8 @@ class Prepared:
         self._seen: Sequence[document_field_types.Relied] = ()
         self._place: object = None
         self._with_public: ast.Statement | None = None
-        self._epoch: object = None
-        """Stands for the state of the catalog in which ``_relied`` was last found unchanged."""
+        self._version: object = None
+        """The policy version at which ``_relied`` was last found unchanged."""
         self._decoders: tuple[object, list[values.Decoder]] = None, []
         self._runs = 0
         self._repeated: dict[object, Repeated | None] = {}
@@ -186,8 +186,7 @@ class Prepared:
                 with session.unchanged():
                     found = await describe(transaction, call, node, self._given)
             except Error as e:
-                session.note(call.request, e)
-                session.executor.meter.ended("describe", work.begun_s, call, e)
+                session.executor.pipeline.finish(call, "describe", work.begun_s, e)
                 raise located(e, TextStatement(node, call.request, self.text)) from None
             self._relied, self._seen = await _relied(transaction), found.seen
         self.node, self.parameters = found.statement, found.parameters
@@ -225,10 +224,10 @@ class Prepared:
         self.check_allowed(session)
         if self._relied is None or self._place != _place(session):
             return False
-        if self._relied and ((epoch := _epoch(session)) is None or epoch is not self._epoch):
-            if not ((epoch is not None and _is_newest(session, self._relied)) or await self._sees_relied(session)):
+        if self._relied and ((version := _policy_version(session)) is None or version is not self._version):
+            if not ((version is not None and _is_newest(session, self._relied)) or await self._sees_relied(session)):
                 return False
-            self._epoch = epoch
+            self._version = version
         for types in self._seen:
             async with looking(session, work := await session.new_work(), self.namespaces) as transaction:
                 if not await types.holds(transaction, session.call(work)):
@@ -257,7 +256,7 @@ class Prepared:
             now = await Prepared(self.text, self._written, self.parameters).described(session)
             if _as_sent(now.columns or ()) != _as_sent(self.columns):
                 raise wire.changed_type("the columns have changed")
-            self._relied, self._place, self._epoch = now._relied, now._place, None
+            self._relied, self._place, self._version = now._relied, now._place, None
             self._seen = now._seen
             self._repeated = {}  # other sessions may share the earlier ones
             session.recent.clear()  # the same text might now get other types of parameters
@@ -266,7 +265,8 @@ class Prepared:
         """Return the faster way for these arguments, if the statement has run often enough."""
         if session.path.temporary:
             return None
-        return self._repeated.get(_variant(session, arguments))
+        found = self._repeated.get(_variant(session, arguments))
+        return found if found is not None and found.is_reusable(session) else None
 
     async def count_run(self, session: Session, arguments: Sequence[Any]) -> None:
         """Count an execution for which there is no faster way, and make one if it is not the first."""
@@ -397,8 +397,8 @@ def _as_sent(columns: Columns) -> list[object]:
     return [(one.name, one.type.oid if one.type.has_labels else one.type) for one in columns]
 
 
-def _epoch(session: Session) -> object:
-    """Return what stands for the newest catalog, or None if the session may see another."""
+def _policy_version(session: Session) -> object:
+    """Return the policy version, or None if the session may not see the newest catalog."""
     io, own = session.executor.fast_path.reader(monotonic()), session.lane.transaction
     if io is None:
         return None
@@ -406,7 +406,7 @@ def _epoch(session: Session) -> object:
         own.revision < session.executor.fast_path.catalog_revision or own.writes.of(SYSTEM_NAMESPACE)
     ):
         return None
-    return io.epoch
+    return session.executor.pipeline.policy.version
 
 
 def _is_newest(session: Session, relied: Relied) -> bool:

@@ -208,7 +208,7 @@ class Session(LaneSession):
         return self.settings.asked_s(STATEMENT_TIMEOUT) != math.inf
 
     def new_lane(self, namespace: str = START_NAMESPACE) -> Lane:
-        return Lane(namespace, self, self.account, self._origin)
+        return Lane(namespace, self, self.account, self._origin, self.peer)
 
     def _claims(self, _: pb.Request) -> tuple[str, str]:
         values = self.settings.values
@@ -312,7 +312,7 @@ class Session(LaneSession):
             # A login needs a name to go on after it has changed its own password. Those without one share caches.
             self.principal = replace(self.principal, login=secrets.token_hex(16))
         try:
-            return await self.carry_out(one, work, lane or self.lane, steps)
+            return await text_statements.carry_out(self.executor, one, lane or self.lane, self.principal, work, steps)
         finally:
             self.locks.end_statement()
 

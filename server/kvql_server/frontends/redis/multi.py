@@ -163,7 +163,7 @@ async def exec_(connection: Connection) -> Any:
             except (Error, Refusal) as e:
                 connection.server.refusals.note((command.name.encode(), *arguments[:1]), e, session.user)
                 if isinstance(e, Error):
-                    session.note(call.request, e)
+                    session.finish_failed(call, e)
                 raise Refusal(
                     f"EXECABORT Transaction discarded because command {len(replies) + 1} has failed: {error_text(e)}"
                 ) from None

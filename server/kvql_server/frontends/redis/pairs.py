@@ -161,6 +161,7 @@ class Pairs:
 
     def run(self, command: Command, arguments: Sequence[bytes]) -> Awaitable[Any]:
         """Carry out a command. If it writes, record its name for the history."""
+        self.session.verdicts.authorize(self.namespace, command.name, command.kind, arguments)
         if command.kind == "write":
             self.transaction.writes.record(statement_text.plain(self.namespace, command.name))
         if (digest := self.transaction.digest) is not None:

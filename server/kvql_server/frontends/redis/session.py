@@ -15,7 +15,7 @@ from functools import partial
 from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from kvql.errors import OUTCOME_UNKNOWN, UNAVAILABLE, Error
+from kvql.errors import OUTCOME_UNKNOWN, PERMISSION_DENIED, UNAVAILABLE, Error
 from kvql.protocol.codec import encode_values
 from kvql.protocol.commands import wait_ms_of
 from kvql.result import Result
@@ -25,6 +25,7 @@ from kvql_server.catalog.records import User
 from kvql_server.engines.peers import Alone
 from kvql_server.executor import Lane, Steps, Work
 from kvql_server.executor.transactions import groups
+from kvql_server.frontends.redis.authorization import Verdicts
 from kvql_server.frontends.redis.eager import begin
 from kvql_server.frontends.redis.language import shown
 from kvql_server.frontends.redis.multi import Multi
@@ -36,7 +37,7 @@ from kvql_server.frontends.redis.scripts.pool import Lease
 from kvql_server.frontends.redis.set_command_batching import RUN_MIN, PlainSet, Request, run_at
 from kvql_server.frontends.redis.short import ShortCommands
 from kvql_server.frontends.redis.values import key_of, value_of
-from kvql_server.frontends.shared import audited, text_statements
+from kvql_server.frontends.shared import text_statements
 from kvql_server.frontends.shared.session import LaneSession
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.origin import Origin
@@ -88,8 +89,11 @@ async def _replies(pairs: Pairs, steps: Sequence[Step]) -> list[Any]:
     replies, size, held, ends_s = list[Any](), 0, pairs.call.work.held, time.monotonic() + TURN_S
     for command, arguments in steps:
         try:
+            pairs.session.verdicts.authorize(pairs.namespace, command.name, command.kind, arguments)
             reply = await command.function(pairs, *arguments)
         except (Error, Refusal) as e:
+            if isinstance(e, Error) and e.sqlstate == PERMISSION_DENIED:
+                pairs.session.finish_failed(pairs.call, e)
             reply = e
         replies.append(reply)
         if type(reply) is bytes:
@@ -124,6 +128,7 @@ class Session(LaneSession):
         self._unread = 0
         self._pairs: Pairs | None = None
         """The pairs of the last attempt of the running command."""
+        self.verdicts = Verdicts(self.executor, self.lane, self.principal)
         self.short = ShortCommands(self)
         self._watches: set[Work] = set()
 
@@ -351,20 +356,13 @@ class Session(LaneSession):
         """Carry out a function that stands for ``count`` commands as one transaction, and deliver the messages that it
         has published. It is called again after a conflict with another commit. With ``may_lag``, it only reads the
         current namespace, and ``max_read_lag`` applies."""
-        request, outcome = pb.Request(namespace=self.namespace), "failed"
-        revision = 0
+        request = pb.Request(namespace=self.namespace)
+        steps = Steps(function, count, writes, key=key, cleared=self._cleared)
         try:
-            steps = Steps(function, count, writes, key=key)
             result = await self._execute(request, steps, long=long, has_scripts=has_scripts, may_lag=may_lag)
-            outcome = "ok"
-            revision = result.committed
-        except Error as e:
-            outcome = f"failed {e.sqlstate}"
-            raise
         finally:
             pairs, self._pairs = self._pairs, None
-            for namespace in () if pairs is None else pairs.cleared:
-                audited.record("flushdb", outcome, self.user, self.peer, self.lane, namespace, revision=revision)
+        revision = result.committed
         if pairs is not None and pairs.messages:
             delivery = begin(self.connection.server.hub.deliver(pairs.messages, self.revision))
             if delivery is not None:
@@ -373,6 +371,13 @@ class Session(LaneSession):
             written = pairs.transaction.writes.of(pairs.transaction.storage(pairs.namespace))
             await self.executor.watches.waiters.offer(pairs.namespace, written.values(), revision)
         return result
+
+    def _cleared(self) -> Sequence[str]:
+        return () if self._pairs is None else self._pairs.cleared
+
+    def finish_failed(self, call: Call, error: Error) -> None:
+        """Report a failed command whose error doesn't reach the executor, such as one in a script or in MULTI."""
+        self.executor.pipeline.finish(call, "redis", time.monotonic(), error)
 
     async def carry_out_text(self, command: pb.TextCommand, *, maps: bool) -> Any:
         """Carry out the statements of a KVQL text, and return the reply for the last one."""
@@ -386,11 +391,9 @@ class Session(LaneSession):
                     asked = one.request
                     async with self.connection.blocked() if wait_ms_of(asked) else nullcontext():
                         result = await text_statements.carry_out(self.executor, one, self.lane, self.principal, work)
-                    self.note(asked, result)
                     self.namespace = result.namespace or self.namespace
                     reply = await shown(result, work, maps=maps)
-        except Error as e:
-            self.note(asked, e)
+        except Error:
             if self.lane.transaction is not None:
                 self.lane.transaction.failed = True
             raise
@@ -415,9 +418,6 @@ class Session(LaneSession):
             if has_scripts:  # wait before the transaction begins, or its snapshot would be outdated
                 await self.lua.process(work)
             return await self.executor.execute(request, self.lane, self.principal, work, steps)
-        except Error as e:
-            self.note(request, e)
-            raise
         finally:
             self._ended(work)
 
@@ -430,7 +430,7 @@ class Session(LaneSession):
         try:
             # ask for the stored entries, because the summary of a collection looks like a hash
             request = pb.Request(namespace=namespace, watch=pb.WatchCommand(from_revision=since, whole=True))
-            result = await self.executor.execute(request, Lane(group=self), self.principal, work)
+            result = await self.executor.execute(request, Lane(group=self, peer=self.peer), self.principal, work)
         except BaseException:
             self.watched(work)
             raise

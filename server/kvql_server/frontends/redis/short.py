@@ -14,6 +14,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.errors import Error
+from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.catalog.auth import WRITE
@@ -59,10 +60,11 @@ class ShortCommands:
         self._session = session
         self._commands = session.commands
         self._road = session.executor.fast_path
+        self._pipeline = session.executor.pipeline
         self._work = _ShortWork(session.account)
         self._pairs: _ShortPairs | None = None
         self._opened_for: object = None
-        """The state of the catalog and the namespace for which ``_pairs`` has the rights and rules."""
+        """The policy version and the namespace for which ``_pairs`` has the rights and rules."""
         self._alone = 0
         """The number of commands that must still be committed alone, because they were not admitted together."""
         self._skips: dict[str, int] = {}
@@ -85,11 +87,11 @@ class ShortCommands:
         io = self._road.enter(session.lane, session.principal.name, begun_s) or self._enter_lagging()
         if io is None or session.backend.stopping or session.account.used > session.account.bytes_max:
             return []
-        if self._opened_for != (io.epoch, session.namespace):
-            await self._open(io)
+        if self._opened_for != (self._pipeline.policy.version, session.namespace):
+            await self._open()
             # other requests may have run meanwhile
             io = self._road.enter(session.lane, session.principal.name, begun_s) or self._enter_lagging()
-            if io is None or self._opened_for != (io.epoch, session.namespace):
+            if io is None or self._opened_for != (self._pipeline.policy.version, session.namespace):
                 return []
         pairs = self._pairs
         if pairs is None:
@@ -112,8 +114,7 @@ class ShortCommands:
             try:
                 revision = await self._road.commit(self._call, io, short.commits, short.all_writes) if is_valid else 0
             except Error as e:
-                session.executor.meter.ended("redis", begun_s, self._call, e)
-                session.note(self._call.request, e)
+                self._pipeline.finish(self._call, "redis", begun_s, e)
                 return [e] * len(replies)
             if not revision:
                 self._alone = max(self._alone, len(replies) - 1)
@@ -122,9 +123,9 @@ class ShortCommands:
         if pairs.lookups:
             pairs.count_lookups()
         if sets:
-            session.executor.meter.count("write", begun_s, self._set_call, sets)
+            self._pipeline.finish(self._set_call, "write", begun_s, Result(completed=sets))
         if len(replies) > sets:
-            session.executor.meter.count("redis", begun_s, self._call, len(replies) - sets)
+            self._pipeline.finish(self._call, "redis", begun_s, Result(completed=len(replies) - sets))
         if short.heads is not None and short.commits:
             await session.executor.watches.waiters.offer(session.namespace, short.commits[-1].writes, revision)
         return replies
@@ -141,13 +142,14 @@ class ShortCommands:
             self._skips[name] = left - 1
         return left > 0
 
-    async def _open(self, io: Reader) -> None:
+    async def _open(self) -> None:
         """Look up the rights and rules of the session's namespace."""
         session = self._session
+        version = self._pipeline.policy.version
         if session.executor.peers is not None:  # the catalog may have to be fetched from MongoDB
             await session.connection.enter_task()
         namespace = session.namespace
-        self._opened_for = io.epoch, namespace
+        self._opened_for = version, namespace
         self._pairs = None
         self._call.request.namespace = self._set_call.request.namespace = namespace
         for has_ttl in (True, False):
@@ -179,6 +181,7 @@ class ShortCommands:
         replies: list[Any] = []
         sets = 0
         namespace = self._session.namespace
+        authorize = self._session.verdicts.authorize
         ends_s = begun_s + TURN_S
         for index in range(at, len(requests)):
             request = requests[index]
@@ -193,8 +196,10 @@ class ShortCommands:
             work.turns = pairs.known_now = 0
             short.read_lines = ""
             looked_up = len(pairs.lookups)
+            arguments = request[1:]
             try:
-                reply = await command.function(pairs, *request[1:])
+                authorize(namespace, command.name, command.kind, arguments)
+                reply = await command.function(pairs, *arguments)
             except (Unusual, Refusal, Error, EngineError) as e:
                 del pairs.lookups[looked_up:]
                 if type(e) is Unusual and command.long and command.of_collections and not replies:

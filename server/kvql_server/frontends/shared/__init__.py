@@ -1,7 +1,6 @@
 """The code that the front ends have in common: connections, logins, sessions, text statements and results.
 
-Start with ``backend``, which provides logins, the list of sessions, durability and the audit log to every protocol.
-``audited`` decides which requests go into that log.
+Start with ``backend``, which provides logins, the list of sessions and durability to every protocol.
 
 - ``listener`` accepts Redis, PostgreSQL and HTTP connections, and ``session`` is the base class for their sessions.
   ``stream`` receives the bytes of Redis and PostgreSQL clients.

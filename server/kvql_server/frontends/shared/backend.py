@@ -1,4 +1,4 @@
-"""Provide what all protocols of the server share: logins, the list of sessions, durability and the audit log."""
+"""Provide what all protocols of the server share: logins, the list of sessions and durability."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ from typing import Final
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import login_forbidden
 from kvql_server.catalog.passwords import Verifier
@@ -24,7 +23,6 @@ from kvql_server.engines import base
 from kvql_server.engines.admin_interface import ManagedEngine
 from kvql_server.engines.store_lock import Lock
 from kvql_server.executor import Executor, Lane, engine_error, read_lag
-from kvql_server.frontends.shared import audited
 from kvql_server.model import validation
 from kvql_server.request.errors import memory_error
 from kvql_server.request.running_request import Freshness
@@ -46,7 +44,9 @@ class Backend:
         """The lock on the store, through which the server publishes its address and shares a secret with others."""
         self.executor = executor
         self.settings = settings
-        executor.meter.add_up()
+        executor.pipeline.meter.add_up()
+        if executor.peers is None:
+            executor.pipeline.on_unknown_outcome = self.fail
         self.scheduler = Scheduler()
         self.buffer = memoryview(bytearray(256 * 1024))
         """The memory into which all Redis and PostgreSQL connections receive data. Each copies its data at once."""
@@ -197,13 +197,6 @@ class Backend:
         """Shut the server down with an error."""
         if not self.failed.done():
             self.failed.set_result(why)
-
-    def note(self, user: str, peer: str, request: pb.Request, outcome: Result | Error | None, lane: Lane) -> None:
-        """Log a request that is audited or was denied. If the error shows that the storage engine has failed, shut the
-        server down."""
-        audited.note(user, peer, request, outcome, lane)
-        if isinstance(outcome, Error) and outcome.sqlstate == errors.OUTCOME_UNKNOWN and self.executor.peers is None:
-            self.fail(str(outcome.__cause__ or outcome.message))
 
 
 def wrong_login() -> Error:

@@ -4,13 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from kvql.errors import Error
-from kvql.result import Result
-from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Principal
 from kvql_server.catalog.throttle import host_of
-from kvql_server.executor import Steps
-from kvql_server.frontends.shared import text_statements
 from kvql_server.frontends.shared.backend import Backend
 from kvql_server.request.running_request import Freshness, Work
 from kvql_server.request.session_state import Lane
@@ -28,7 +23,7 @@ class LaneSession(OpenSession):
     def __init__(self, backend: Backend, principal: Principal, peer: str) -> None:
         super().__init__(backend.executor.sessions.account(principal.name), host_of(peer))
         self.backend, self.executor, self.principal, self.peer = backend, backend.executor, principal, peer
-        self.lane = Lane(account=self.account)
+        self.lane = Lane(account=self.account, peer=peer)
         self.lane.path = self.path
         self.freshness = Freshness()
         self.held = Held(self.account)
@@ -51,21 +46,3 @@ class LaneSession(OpenSession):
         if self._is_stopped and self.lane.transaction is not None:
             self.lane.transaction.abandon(STOPPED)
         self._is_stopped = False
-
-    def note(self, request: pb.Request, outcome: Result | Error) -> None:
-        """Log a request if it is audited or was denied."""
-        self.backend.note(self.user, self.peer, request, outcome, self.lane)
-
-    async def carry_out(
-        self, one: text_statements.TextStatement, work: Work, lane: Lane, steps: Steps | None = None
-    ) -> Result:
-        """Carry out a statement, and log it if it is audited or denied."""
-        outcome: Result | Error | None = None
-        try:
-            outcome = await text_statements.carry_out(self.executor, one, lane, self.principal, work, steps)
-            return outcome
-        except Error as e:
-            outcome = e
-            raise
-        finally:
-            self.backend.note(self.user, self.peer, one.request, outcome, lane)

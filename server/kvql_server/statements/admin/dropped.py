@@ -347,7 +347,7 @@ async def _remove(
         transaction.put(
             SYSTEM_NAMESPACE, STORAGE + storage, retention.removal_mark(namespace), transaction.time + base.HISTORY_US
         )
-    if storages and isinstance(await transaction.commit(), Conflict):
+    if storages and isinstance(await transaction.commit_own_records(), Conflict):
         return False
     for storage in storages:
         catalog.owners.pop(storage, None)

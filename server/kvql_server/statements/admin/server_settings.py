@@ -32,7 +32,7 @@ async def show(transaction: Transaction, call: Call) -> Result:
         await call.access.check_admin(transaction, call.principal, "view the server settings")
     reloader = call.sessions.reloader
     rows: list[Any] = []
-    for name, value in asdict(call.settings).items():
+    for name, value in asdict(call.pipeline.policy.settings).items():
         if reloader is None:
             rows.append((name, _text(value), None, False, None))
             continue

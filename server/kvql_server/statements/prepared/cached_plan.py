@@ -36,6 +36,7 @@ from kvql_server.statements.prepared.plan_cache import pairs_max
 from kvql_server.statements.prepared.plan_state import State
 from kvql_server.statements.prepared.scan_rebinding import Searches
 from kvql_server.statements.read import planned, select
+from kvql_server.system.policy import PolicyStamp
 from kvql_server.transaction import Transaction
 
 _HANDLED: Final = Handled(
@@ -76,12 +77,6 @@ def _access(transaction: Transaction, name: str) -> object:
     return transaction.reach(name), transaction.guards.is_tracked, transaction.reading.can_push(name)
 
 
-def _limits(call: Call) -> object:
-    """Return the settings of the server that a plan has read. A reload can change them."""
-    settings = call.settings
-    return settings.query_bytes_max, settings.spill_bytes, settings.expression_steps_max, operand_bytes_max(call)
-
-
 def _is_near(size: int, other: int) -> bool:
     return max(size, other) <= 2 * min(size, other) + _SIZE_SLACK
 
@@ -93,7 +88,9 @@ def _lent(transaction: Transaction, call: Call) -> dict[Hashable, object]:
 class CachedPlan:
     """The plan of a query, and what it relies on. Only one request may use it at a time."""
 
-    def __init__(self, call: Call, ready: select.Ready, values: Sequence[Any], numbers: Mapping[int, int]) -> None:
+    def __init__(
+        self, call: Call, ready: select.Ready, values: Sequence[Any], numbers: Mapping[int, int], stamp: PolicyStamp
+    ) -> None:
         """``call`` belongs to the plan. ``numbers`` has the index of the parameter for each hole that is one."""
         self._call = call
         self._ready = ready
@@ -110,7 +107,9 @@ class CachedPlan:
         self._sources: list[_Source] = []
         self._documents: list[Any] = []
         """The ``document_field_types.Relied`` for the types of fields."""
-        self._limits = _limits(call)
+        self._stamp = stamp
+        self._operand_bytes_max = operand_bytes_max(call)
+        """This also depends on the user's own memory limit."""
         self._reads_catalog = sql_context(call).schema is not None
         self._makers: list[Callable[[], Any]] = []
         self._tests: list[Callable[[Any], bool]] = []
@@ -141,6 +140,8 @@ class CachedPlan:
         for ties in attempts:
             own = call.nested(pb.Request())
             own.request.CopyFrom(request)
+            stamp = PolicyStamp(call.pipeline.policy)  # only the general path uses plans, and it authorizes each run
+            own.settings = stamp.settings
             sql_context(own).sent = None  # the plan serves later requests too
             command = own.request.select
             with ExitStack() as closing:
@@ -159,7 +160,7 @@ class CachedPlan:
                 except (Error, Unusual):
                     call.work.check()
                     continue
-                made = cls(own, select.Ready.of(planner, plan, own), values, numbers)
+                made = cls(own, select.Ready.of(planner, plan, own), values, numbers, stamp)
                 with suppress(Unusual, Error):  # it can still run once
                     await made._keep(transaction, planner)
                 call.work.check()
@@ -264,7 +265,7 @@ class CachedPlan:
         own.settings = call.settings
         try:
             self.is_outdated = True
-            need(_limits(call) == self._limits)
+            need(self._stamp.holds(call.pipeline.policy) and operand_bytes_max(call) == self._operand_bytes_max)
             self._state.lend(_lent(transaction, call) | await self._open(transaction))
             self.is_outdated = False
             weight = len(self._tests) // _KNOWNS_PER_STEP

@@ -38,6 +38,7 @@ from kvql_server.request.running_request import Work
 from kvql_server.request.session_state import Lane
 from kvql_server.sql.context import sql_context
 from kvql_server.statements.prepared import policy
+from kvql_server.system.policy import Policy, PolicyStamp
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.fast_path_reads import Opened, Reader, Relied, TooMany, state_of
 from kvql_server.transaction.reading import Reading
@@ -89,8 +90,25 @@ class Prepared:
     """See ``planned.description``."""
     line: str
     """The text and the facts that commits record for the statement."""
-    epoch: object = None
-    """The ``epoch`` of the last reader for which ``relied`` was checked."""
+    limits_keys: bool
+    """Whether the user may write only some keys of a namespace in ``opened``."""
+    stamp: PolicyStamp
+    """The rules' verdict, and the settings that the rules and the planner have read."""
+    version: object = None
+    """The policy version at which ``relied`` and ``stamp`` were last checked."""
+    reader: object = None
+    """The ``token`` of the reader that made this check, and so has opened the function's tables."""
+
+    def enter(self, io: Reader, current: Policy) -> bool:
+        """Return whether everything that the function relies on is unchanged. If so, get ``io`` ready for it."""
+        version = current.version
+        if not self.stamp.holds(current) or (self.related and not io.sees(self.related, io.look_up)):
+            return False
+        if not io.enter(self.relied, self.opened):
+            return False
+        self.version = version
+        self.reader = io.token
+        return True
 
     def unchecked(self, io: Reader) -> str:
         """Return ``table`` if the writes that the function has just made must be checked."""
@@ -102,7 +120,7 @@ class Prepared:
     def with_literals(self, values: Sequence[Any], changing: Sequence[int]) -> Prepared:
         """Return a copy that takes only the values at the positions ``changing``, and keeps the other ``values``."""
         made = copy(self)
-        made.epoch = None
+        made.reader = None
         if len(changing) < len(values):
             from kvql_server.statements.prepared.codegen import with_defaults
 
@@ -205,27 +223,20 @@ class Statement:
         """The estimated memory in bytes."""
         return self.plans.size + sum([BYTES_MAX + 30 * len(one.source) for one in self.variants])
 
-    def needs_transaction(self, io: Reader) -> bool:
-        """Return whether the writes of the last ``run`` need checks that only a transaction makes."""
-        prepared = self.last
-        assert prepared is not None
-        for _, _, reach, _ in prepared.opened:
-            if reach is not None:
-                return True  # the user may write only some keys
-        return bool(prepared.table and prepared.unchecked(io))  # a constraint may refuse the writes, or cascade
+    def run(self, io: Reader, values: Sequence[Any], current: Policy, must_enter: bool = False) -> Result | None:
+        """Return the result, or None if the executor must carry the statement out. Then look at ``is_due``.
 
-    def run(self, io: Reader, values: Sequence[Any]) -> Result | None:
-        """Return the result, or None if the executor must carry the statement out. Then look at ``is_due``."""
+        ``must_enter`` checks the function's records in the catalog even if the policy version hasn't changed."""
         try:
             for prepared in self.variants:
-                if prepared.epoch is not io.epoch:
-                    is_related_same = not prepared.related or io.sees(prepared.related, io.look_up)
-                    if not (is_related_same and io.enter(prepared.relied, prepared.opened)):
+                if must_enter or prepared.version is not current.version or prepared.reader is not io.token:
+                    if not prepared.enter(io, current):
                         if not io.is_block:  # a transaction may just be too old, or have changed the catalog itself
                             self.variants = []
                             self._wait = self._pause = policy.AFTER
                         break
-                    prepared.epoch = io.epoch
+                    if must_enter:
+                        prepared.reader = None  # a ROLLBACK TO may undo the definitions that it has just seen
                 io.left = prepared.pairs_max
                 if io.taken or io.counters:
                     io.taken, io.counters = {}, []
@@ -367,6 +378,9 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
     command = request.WhichOneof("command") or ""
     need_handled(request)
     need(request.ByteSize() <= BYTES_MAX or not is_shared)
+    stamp = call.pipeline.authorize_reuse(call)
+    need(stamp.is_reusable)
+    call.settings = stamp.settings
     with closing(Transaction(call.engine, call.principal.name)) as transaction, ExitStack() as cleanup:
         cleanup.callback(_release_builders, call)
         reading = _CatalogReading(
@@ -422,6 +436,8 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
             any(reach is not None and reach.reads is not None for reach in transaction.names.opened.values()),
             code.described,
             transaction.writes.statements,
+            any(reach is not None for reach in transaction.names.opened.values()),
+            stamp,
         )
 
 
@@ -491,6 +507,14 @@ def essence(request: pb.Request, namespace: str) -> pb.Request:
     for name in _ENVELOPE:
         made.ClearField(name)
     made.namespace = request.namespace or namespace
+    return made
+
+
+def without_values(request: pb.Request, namespace: str) -> pb.Request:
+    """Return a copy of a request with only what its fingerprint covers."""
+    made = essence(request, namespace)
+    for place in parameter_slots.places(made):
+        place.blank()
     return made
 
 

@@ -62,7 +62,7 @@ _UNCHANGED: Final = frozenset({
     "sql.expressions.trees.Nodes", "sql.expressions.trees.Slot", "sql.expressions.library.functions.Function",
     "sql.expressions.library.operand_types.OperandType", "sql.expressions.library.type_mismatch_detection.Computed",
     "sql.expressions.typed_tree.TypedNode",
-    "sql.expressions.untyped.Name",
+    "sql.expressions.untyped.Name", "system.policy._RecordedSettings",
     # these only remember results that are the same in each run
     "functools._lru_cache_wrapper", "sql.expressions.library.types.base.DataType", "sql.expressions.library.like.Like",
     "sql.expressions.library.match.Regex", "sql.expressions.library.type_mismatch_detection.Twins",

@@ -22,6 +22,7 @@ from kvql_server.request.idempotency import WHOLE, Key, Progress, final, progres
 from kvql_server.statements.keys import ERRORS_MAX
 from kvql_server.statements.write.put_autocommit import Batch, Constrained, checked, outdated, write_together
 from kvql_server.statements.write.put_decoding import Run, compute, read
+from kvql_server.transaction.interfaces import Permit
 
 
 class Diverted(Exception):
@@ -74,14 +75,49 @@ async def _write_part(call: Call, key: Key | None, run: Run, done: Progress) -> 
     batch = await checked(call, part)
     if batch.meets_head:
         raise Diverted(done)
-    puts = batch.puts
-    files = file_reading(call.engine)
+    pending = RunCommits(key, run, batch, done)
     try:
-        async with nullcontext() if puts is None else call.admitted(puts, has_locks=False):
-            with nullcontext() if files is None else files.blocking():
-                return await (_write(None, run, batch, done) if key is None else _write_once(key, run, batch, done))
+        await call.pipeline.commit(call, pending)
     except NotAdmitted:
         raise Diverted(done) from None
+    return pending.done, pending.error
+
+
+class RunCommits:
+    """A ``PendingCommit`` for one part of a run. Its statements are admitted together, and committed separately."""
+
+    commits: Sequence[base.Transaction] = ()
+    writes: Sequence[base.Write] = ()
+    has_locks = False
+    has_effects = False
+    key: None = None
+    """A run stores its progress itself, even if one of its statements fails."""
+
+    def __init__(self, key: Key | None, run: Run, batch: Batch, done: Progress) -> None:
+        self._key = key
+        self._run = run
+        self._batch = batch
+        self.done = done
+        self.error: Error | None = None
+        """The error at which the run stops."""
+
+    async def collect(self, call: Call) -> base.PutRun | None:
+        return self._batch.puts
+
+    async def send(self, call: Call, permit: Permit) -> int:
+        files = file_reading(call.engine)
+        with nullcontext() if files is None else files.blocking():
+            if self._key is None:
+                self.done, self.error = await _write(None, self._run, self._batch, self.done)
+            else:
+                self.done, self.error = await _write_once(self._key, self._run, self._batch, self.done)
+        return self._batch.committed
+
+    def close(self, outcome: base.CommitOutcome | None) -> None:
+        """A run has nothing to clean up."""
+
+    async def take_effect(self, call: Call) -> None:
+        """A namespace that the run creates must take effect before its next commit, so ``Batch`` has done this."""
 
 
 async def _write_once(key: Key, run: Run, batch: Batch, done: Progress) -> tuple[Progress, Error | None]:

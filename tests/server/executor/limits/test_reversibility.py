@@ -2,6 +2,7 @@
 
 import pytest
 import redis
+from kvql_server.executor import rules
 from kvql_server.executor.handlers import HANDLERS
 from kvql_server.executor.limits import reversibility
 
@@ -60,7 +61,7 @@ def test_every_command_was_considered():
     """A new command is rejected by default. Add it to ``reversibility`` if it can be undone, and otherwise here."""
     kinds = {name: pb.Request.DESCRIPTOR.fields_by_name[name].message_type.name for name in HANDLERS}
     listed = {name for name, kind in kinds.items() if kind in reversibility.DEFINITIONS.fields}
-    assert HANDLERS.keys() - listed - reversibility.HARMLESS - reversibility.WRITES == {
+    assert HANDLERS.keys() - listed - rules.HARMLESS - rules.WRITES == {
         "purge_rows", "vacuum", "rotate_key", "grant", "grant_schema",
         "create_user", "alter_user", "accept_changes", "drop_user", "create_role", "drop_role",
     }  # fmt: skip

@@ -1,20 +1,27 @@
-"""Every path gives the same guarantees as the general path. The long cases run the same tests with the gate closed."""
+"""Every path through the pipeline gives the same guarantees. The long cases run the same tests with the gate closed.
+
+KVQL has no memcached port. A gateway fills memcached from a WATCH, so the tests of watches cover that path.
+"""
 
 from __future__ import annotations
 
 import logging
 import threading
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, suppress
 
 import pytest
 from kvql_server.engines.disk.os_files import OsFile
 from kvql_server.engines.hashtable.store import Store
+from kvql_server.executor import rules
+from kvql_server.statements.prepared import plan_cache
 from kvql_server.statements.prepared.plan_cache import Statement
 from kvql_server.system.user_limits import Pace
 
 import kvql
+from kvql import errors
 from kvql.compiler import compile_statement
 from kvql.protocol.codec import encode_values
 from kvql.transport.prepared import PreparedStatements
@@ -22,12 +29,16 @@ from kvql.v1 import kvql_pb2 as pb
 from tests.server.executor.prepared.paths import (
     PATHS,
     WARM,
+    Batched,
+    Bulk,
     ByKeys,
     Client,
     Dict,
     Embedded,
     Gate,
+    Http,
     Path,
+    Postgres,
     Redis,
     Refused,
     Served,
@@ -60,7 +71,7 @@ def gate(request, monkeypatch):
 
 
 @pytest.fixture
-def start(path, gate, tmp_path):
+def start(path, gate, tmp_path, monkeypatch):
     """Return a function that opens a store, and a client whose statements take ``path``."""
 
     def start(**options):
@@ -68,7 +79,9 @@ def start(path, gate, tmp_path):
         store.admin.executescript(f"{SETUP}; {GRANTS}" if path.store is Served else SETUP)
         client = path.client(store, path.isolation)
         stack.callback(client.close)
+        bulk_commits = Bulk.spill_every_write(monkeypatch) if path.client is Bulk else None
         warm_up(client)
+        assert bulk_commits is None or type(bulk_commits[-1]) is int
         return store, client
 
     def warm_up(client):
@@ -80,8 +93,7 @@ def start(path, gate, tmp_path):
         gate.accepted.clear()
         client.set("old")
         client.get()
-        expected = client.kinds[1:] if path.client is Dict else client.kinds
-        assert all(gate.accepted[kind] == gate.is_open for kind in expected), gate.accepted
+        assert all(gate.accepted[kind] == gate.is_open for kind in client.fast), gate.accepted
 
     with ExitStack() as stack:
         yield start
@@ -131,7 +143,7 @@ def test_a_write_is_confirmed_only_after_its_sync(start, monkeypatch):
     assert client.get() == "new"
 
 
-@on_every_path
+@on(lambda path: path.client is not Bulk)  # a bulk commit is invisible until it is durable, so reads don't wait
 def test_a_read_shows_nothing_before_its_sync(start, path, monkeypatch):
     store, client = start()
     is_open = path.isolation == "READ COMMITTED"
@@ -153,7 +165,7 @@ def test_a_read_shows_nothing_before_its_sync(start, path, monkeypatch):
     assert read.result() == "new"
 
 
-@on_every_path
+@on(lambda path: path.client is not Bulk)  # a bulk commit writes files instead of hash tables
 def test_a_failed_commit_is_invisible(start, path, monkeypatch):
     store, client = start()
     put = Store.put
@@ -183,7 +195,7 @@ def test_a_watch_gets_every_commit(start, sync):
             client.set(value)
             # with "interval", the next sync would also deliver it, but only after a second
             assert store.engine._store.watchers.revision == store.engine._store.revision
-            assert value in str(next(iter(watch)).value)
+            assert all(value in str(next(iter(watch)).value) for _ in range(client.statements))
 
 
 @pytest.mark.parametrize("path", [Path(Served, Client)], ids=str)
@@ -341,6 +353,194 @@ def test_a_stopped_embedded_lane_stays_stopped(start):
     assert low_level.repeat(client.WRITE, ["new"]) is None
 
 
+# ── rules and settings ────────────────────────────────────────────────────────────────────────────────────────────
+
+REFUSING = 7
+"""The value of ``savepoints_max`` that turns on the rules of these tests."""
+one_of_each_port = pytest.mark.parametrize(
+    "path", [Path(Served, Client), Path(Served, Postgres), Path(Served, Http), Path(Embedded, Client)], ids=str
+)
+on_redis = pytest.mark.parametrize("path", [Path(Served, Redis)], ids=str)
+
+
+@pytest.fixture
+def refuse(monkeypatch):
+    """Return a function that adds a rule. Call it before ``start``, which caches the statements."""
+
+    def add(condition):
+        def rule(statement):
+            if statement.settings.savepoints_max == REFUSING and condition(statement):
+                raise errors.error(errors.PERMISSION_DENIED, "refused by a rule")
+
+        monkeypatch.setattr(rules, "RULES", [*rules.RULES, rule])
+
+    return add
+
+
+def is_denied(function, *arguments) -> bool:
+    found = refusal(function, *arguments)
+    return found == errors.PERMISSION_DENIED or "refused by a rule" in found
+
+
+@on_every_path
+@pytest.mark.parametrize("writes", [False, True], ids=["reads", "writes"])
+def test_a_reloaded_setting_turns_a_rule_on_and_off(start, refuse, writes):
+    refuse(lambda statement: statement.command != "transaction" and statement.writes == writes)
+    store, client = start()
+    refused, allowed = (lambda: client.set("old"), client.get)[:: 1 if writes else -1]
+    store.configure(savepoints_max=REFUSING)
+    for _ in range(2 * WARM):  # a refused statement must never be prepared
+        assert is_denied(refused)
+        allowed()
+    store.configure(savepoints_max=100)
+    client.set("new")
+    assert client.get() == "new"
+
+
+@in_transactions
+def test_a_reloaded_rule_applies_to_an_open_transaction(start, refuse):
+    refuse(lambda statement: statement.writes or statement.command == "transaction")
+    store, client = start()
+    client.begin()
+    client.write("first")
+    client.write("second")
+    client.execute("SAVEPOINT s")
+    store.configure(savepoints_max=REFUSING)
+    assert is_denied(client.write, "third")
+    client.end("ROLLBACK")  # no rule can refuse this
+    assert is_denied(client.get)
+
+
+@on(lambda path: not path.is_redis)
+def test_a_rule_on_values_sees_every_execution_and_slows_down_nothing_else(start, gate, refuse):
+    refuse(lambda statement: statement.writes and b"secret" in statement.execution().request.SerializeToString())
+    store, client = start()
+    store.configure(savepoints_max=REFUSING)
+    for _ in range(2 * WARM):
+        client.set("new")
+        client.get()
+    assert is_denied(client.set, "secret")
+    gate.accepted.clear()
+    assert client.get() == "new"
+    assert gate.accepted[client.kinds[0]] == (gate.is_open and client.kinds[0] in client.fast)
+
+
+@one_of_each_port
+def test_a_rule_sees_no_values_unless_it_asks_for_them(start, refuse):
+    seen = []
+    refuse(lambda statement: seen.append((statement.user, statement.namespace, statement.request)))
+    store, client = start()
+    store.configure(savepoints_max=REFUSING)
+    client.execute("SELECT v FROM t WHERE id = 'secret' LIMIT 4711")
+    user, namespace, request = seen[-1]
+    assert (user == "ann") == isinstance(store, Served)
+    assert (namespace, request.select.limit, request.select.HasField("where")) == ("t", 1, True)
+    assert b"secret" not in request.SerializeToString()
+
+
+@one_of_each_port
+def test_a_rule_applies_inside_with_and_to_dry_run_but_not_to_explain(start, refuse):
+    refuse(lambda statement: statement.command == "update_rows" and not statement.request.update_rows.HasField("where"))
+    store, client = start()
+    store.configure(savepoints_max=REFUSING)
+    assert is_denied(client.execute, "WITH changed AS (UPDATE t SET v = 'new' RETURNING id) SELECT * FROM changed")
+    assert is_denied(client.execute, "DRY RUN UPDATE t SET v = 'new'")
+    assert client.execute("EXPLAIN UPDATE t SET v = 'new'")
+    client.set("old")
+
+
+@pytest.mark.parametrize("path", [Path(Served, Postgres), Path(Served, Postgres, "SERIALIZABLE")], ids=str)
+def test_a_rule_sees_the_values_for_a_table_on_the_search_path(start, refuse):
+    def has_secret(statement):
+        return statement.namespace == "shop.t" and b"secret" in statement.execution().request.SerializeToString()
+
+    refuse(has_secret)
+    store, client = start()
+    store.admin.executescript(
+        "CREATE SCHEMA shop; CREATE TABLE shop.t (id text PRIMARY KEY, v text); INSERT INTO shop.t VALUES ('a', 'old');"
+        "GRANT USAGE ON SCHEMA shop TO ann; GRANT WRITE ON NAMESPACE shop.t TO ann"
+    )
+    store.configure(savepoints_max=REFUSING)
+    client.execute("SET search_path = shop")
+    for _ in range(WARM):
+        assert is_denied(client.set, "secret")
+    for _ in range(WARM):
+        client.set("new")
+    assert is_denied(client.set, "secret")
+
+
+@on_redis
+def test_a_rule_sees_the_keys_and_the_ttl_of_a_redis_command(start, refuse):
+    def is_forbidden(statement):
+        if statement.command == "delete":
+            return "a" in statement.execution().request.delete.keys
+        has_ttl = statement.command == "write" and statement.request.write.ttl_ms
+        return statement.redis_command == "FLUSHDB" or (has_ttl and statement.execution().request.write.ttl_ms > 60_000)
+
+    refuse(is_forbidden)
+    store, client = start()
+    store.configure(savepoints_max=REFUSING)
+    for _ in range(WARM):
+        client.execute("SET", "b", "1", "NX", "GET", "KEEPTTL")
+        client.execute("SET", "b", "1", "XX", "EX", "60")
+        client.execute("DEL", "b", "c")
+    assert is_denied(client.execute, "SET", "b", "1", "XX", "EX", "61")
+    assert is_denied(client.execute, "SETEX", "b", "61", "1")
+    assert is_denied(client.execute, "DEL", "b", "a")
+    assert is_denied(client.execute, "FLUSHDB")
+    assert client.get() == "old"
+
+
+@on_redis
+@pytest.mark.long
+def test_a_rule_applies_to_the_commands_of_a_script(start, refuse):
+    refuse(lambda statement: statement.writes)
+    store, client = start()
+    store.configure(savepoints_max=REFUSING)
+    assert client.execute("EVAL", "return redis.call('GET', 'a')", "0") == "old"
+    assert is_denied(client.execute, "EVAL", "return redis.call('SET', 'a', 'new')", "0")
+
+
+@pytest.mark.parametrize("path", [Path(Served, Client), Path(Embedded, Client)], ids=str)
+def test_a_rule_applies_to_a_watch(start, refuse):
+    refuse(lambda statement: statement.command == "watch")
+    store, client = start()
+    store.configure(savepoints_max=REFUSING)
+    with pytest.raises(kvql.Error, match="refused by a rule"), client.connection.watch("WATCH t", timeout=WAIT_S):
+        pass
+
+
+@on(lambda path: path.client.READ == Client.READ and path.client.namespace == "t")
+@pytest.mark.parametrize("clause", ["", "FOR UPDATE"], ids=["function", "plan"])
+def test_a_reloaded_limit_applies_to_a_statement_that_has_run_before(start, clause):
+    store, client = start()
+
+    def query():
+        with client.unit():
+            client.execute(f"SELECT {' || '.join(['v'] * 20)} FROM t WHERE id = ? {clause}", "a")
+
+    for _ in range(WARM):
+        query()
+    store.configure(expression_steps_max=15)
+    assert [refusal(query) for _ in range(WARM)] == [errors.TOO_COMPLEX] * WARM
+
+
+@on(lambda path: path.client in (Client, ByKeys, Postgres, Redis))
+@pytest.mark.parametrize("gate", ["open"], indirect=True)
+def test_an_unrelated_change_recompiles_nothing(start, gate, monkeypatch):
+    store, client = start()
+    store.admin.execute("CREATE SEQUENCE numbers")
+    store.configure(log_level="error")
+    compiled = []
+    prepared = plan_cache._prepared
+    monkeypatch.setattr(plan_cache, "_prepared", lambda *arguments: compiled.append(arguments) or prepared(*arguments))
+    gate.accepted.clear()
+    client.set("new")
+    assert client.get() == "new"
+    assert not compiled
+    assert all(gate.accepted[kind] for kind in client.fast)
+
+
 # ── privileges ────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
@@ -353,7 +553,7 @@ def test_revoke_applies_at_once(start, path, operation):
     store.admin.execute(f"REVOKE READ, WRITE ON NAMESPACE {client.namespace} FROM ann")
     if operation == "write":
         refusal(client.write, "new")
-    elif path.client is Redis:
+    elif path.is_redis:
         assert client.read() == ""  # the key no longer exists for this user
     else:
         refusal(client.read)
@@ -369,7 +569,7 @@ def test_nologin_applies_at_once(start, operation):
     refusal(client.read) if operation == "read" else refusal(client.write, "new")
 
 
-@on(lambda path: path.store is Served and path.client is not Redis)
+@on(lambda path: path.store is Served and not path.is_redis and path.client is not Http)
 def test_nologin_ends_a_session_that_has_changed_its_password(start):
     store, client = start()
     client.execute("ALTER USER ann PASSWORD 'another long password'")
@@ -389,11 +589,47 @@ def test_a_quota_applies(start, path):
     for _ in range(WARM):
         client.set("old")
     code = refusal(client.set, "x" * 3000)
-    assert code == "53400" or path.client is Redis
+    assert code == "53400" or path.is_redis
+    assert client.get() == "old"
+
+
+@on(lambda path: not path.isolation and path.client is not Bulk)  # spilled writes count only on a server
+def test_the_size_of_a_statement_is_limited(start, path):
+    store, client = start()
+    store.configure(statement_bytes_max=2000)
+    for _ in range(WARM):
+        client.set("old")
+    assert refusal(client.set, "x" * 3000) == "53400" or path.is_redis
     assert client.get() == "old"
 
 
 @on_servers
+def test_every_commit_of_a_limited_user_is_counted(start, path):
+    store, client = start()
+    store.admin.execute(f"ALTER USER ann SET (max_unreviewed_rows = {WARM * client.statements})")
+    for number in range(WARM):
+        client.set(f"v{number}")
+    assert refusal(client.set, "new") == "53400" or path.is_redis
+    assert client.get() == f"v{WARM - 1}"
+
+
+@on(lambda path: path.store is Served and path.client.namespace == "t")
+def test_max_changed_rows_applies_to_a_statement_that_has_run_before(start):
+    store, client = start()
+    store.admin.execute("INSERT INTO t VALUES ('b', 'old')")
+
+    def change_both(value):
+        with client.unit():
+            client.execute("UPDATE t SET v = ? WHERE id < 'c'", value)
+
+    for _ in range(WARM):
+        change_both("old")
+    store.admin.execute("ALTER USER ann SET (max_changed_rows = 1)")
+    assert [refusal(change_both, "new") for _ in range(WARM)] == ["53400"] * WARM
+    assert client.get() == "old"
+
+
+@on(lambda path: path.store is Served and path.client is not Batched)  # a run is delayed once, for all its statements
 def test_a_rate_limit_counts_every_statement(start, monkeypatch):
     store, client = start()
     store.admin.execute("ALTER USER ann SET (statements_per_second = 100000)")
@@ -420,7 +656,11 @@ def test_the_size_of_a_transaction_is_limited(start):
     assert refusal(client.write, "third") == "53400"
 
 
-@on(lambda path: path.client is not Redis and (path.store is Served or not path.isolation))
+@on(
+    lambda path: (
+        path.client.kinds[1] in path.client.fast and not path.is_redis and (path.store is Served or not path.isolation)
+    )
+)
 @pytest.mark.parametrize("gate", ["open"], indirect=True)  # otherwise a write by key has no function to slow down
 def test_a_write_that_misses_its_deadline_is_not_kept(start, path, monkeypatch):
     store, client = start(**({} if path.store is Served else {"limits": {"statement_timeout_s": 2 * SHORT_S}}))
@@ -460,14 +700,15 @@ def test_a_transaction_that_runs_statements_is_not_idle(start):
 def test_each_statement_is_counted_once(start, path):
     store, client = start()
     timers = store.executor.sessions.figures.statements
-    kinds = (*client.kinds, "transaction")
-    before = [timers[kind].succeeded for kind in kinds]
+    before = Counter({kind: timer.succeeded for kind, timer in timers.items()})
     for _ in range(3):
         client.set("new")
     for _ in range(2):
         client.get()
-    counts = [timers[kind].succeeded - count for kind, count in zip(kinds, before, strict=True)]
-    assert counts == [2, 3, 10 if path.isolation else 0]
+    counts = Counter({kind: timer.succeeded for kind, timer in timers.items()}) - before
+    reads, writes = client.kinds
+    expected = [reads] * 2 + [writes] * 3 * client.statements + ["transaction"] * (10 if path.isolation else 0)
+    assert counts == Counter(expected)
 
 
 @on(lambda path: path.store is Served and path.client.namespace == "t")
@@ -480,13 +721,40 @@ def test_a_write_to_all_rows_is_audited(start, gate, path, caplog):
     with caplog.at_level(logging.INFO, "kvql.audit"), client.unit():
         caplog.clear()
         client.execute("UPDATE t SET v = ?", "new")
-    assert gate.accepted["update_rows"] == gate.is_open
+    assert gate.accepted["update_rows"] == gate.is_open or path.client is Bulk
     events = [(one.message, one.fields["actor"], "revision" in one.fields) for one in caplog.records]
     in_transaction = [("update_rows", "ann", False), ("commit", "ann", True)]
     assert events == (in_transaction if path.isolation else [("update_rows", "ann", True)])
 
 
-@on_every_path
+@on_servers
+@pytest.mark.parametrize("writes", [False, True], ids=["reads", "writes"])
+def test_a_refusal_is_audited_and_counted_once(start, refuse, caplog, writes):
+    refuse(lambda statement: statement.command != "transaction" and statement.writes == writes)
+    store, client = start()
+    store.configure(savepoints_max=REFUSING)
+    with caplog.at_level(logging.INFO, "kvql.audit"):
+        caplog.clear()
+        assert is_denied(client.set, "new") if writes else is_denied(client.get)
+    [fields] = [one.fields for one in caplog.records if one.name == "kvql.audit"]
+    assert (fields["actor"], fields["result"], fields["what"]) == ("ann", "denied", client.namespace)
+    assert "127.0.0.1" in fields["peer"]
+    assert store.executor.sessions.figures.failures == {(client.kinds[writes], errors.PERMISSION_DENIED): 1}
+
+
+@on(lambda path: path.isolation and path.client is not Postgres)
+def test_a_comment_that_changes_inside_a_transaction_is_recorded(start):
+    store, client = start()
+    with client.unit():
+        client.connection.set_origin(comment="first")
+        client.write("one")
+        client.connection.set_origin(comment="second")
+        client.write("two")
+        client.connection.set_origin(comment="")  # so that COMMIT keeps the comment of the last write
+    assert store.admin.execute(f"SELECT key.comment FROM {client.namespace}").fetchall() == [("second",)]
+
+
+@on(lambda path: path.client not in (Batched, Http))  # each batch is a call of its own, and each request a session
 def test_the_history_describes_a_commit_as_the_general_path_does(start, gate):
     store, client = start()
 

@@ -104,7 +104,7 @@ def test_no_shape_contains_a_value(caplog):
     ]  # fmt: skip
     with kvql.connect(":memory:", namespace="shop", autocommit=True) as connection, caplog.at_level(logging.WARNING):
         connection.execute("SELECT 1")
-        connection._client._transport._session._executor.meter = Meter(Figures(), 1e-9)
+        connection._client._transport._session._executor.pipeline.meter = Meter(Figures(), 1e-9)
         for text in texts:
             kvql.parse(text)
             try:

@@ -87,7 +87,7 @@ async def test_a_change_between_reading_and_committing(
     wire, root = await door.log_in(), await door.log_in("root")
     await root("SET n 0")
     await root("KVQL", "GRANT WRITE ON NAMESPACE main TO ann")
-    admission = door.here.service.executor.admission
+    admission = door.here.service.executor.pipeline.admission
 
     async def overtaken(writes):
         """Stand for a wait for a file."""
@@ -266,8 +266,8 @@ async def test_statements_on_one_key_queue_up_after_a_conflict(door, monkeypatch
         await until(lambda: len(attempts) >= len(wires))
         await asyncio.sleep(0.01)
 
-    monkeypatch.setattr(executor.admission, "is_clear", lambda *_: False)
-    monkeypatch.setattr(executor.admission, "_fetch", wait_for_a_file)
+    monkeypatch.setattr(executor.pipeline.admission, "is_clear", lambda *_: False)
+    monkeypatch.setattr(executor.pipeline.admission, "_fetch", wait_for_a_file)
     await asyncio.gather(*[wire("KVQL", "UPDATE main SET value = value + 1 WHERE key = 'n'") for wire in wires])
     assert await wires[0]("GET n") == b"8"
     assert len(attempts) == 8 + 7

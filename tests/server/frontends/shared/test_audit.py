@@ -12,8 +12,8 @@ from typing import Any
 import grpc
 import pytest
 import redis
+from kvql_server.executor import statement_audit
 from kvql_server.frontends.redis import commands as redis_commands
-from kvql_server.frontends.shared import audited
 
 import kvql
 from kvql.compiler.statements import Prepared, compile_statement
@@ -99,7 +99,7 @@ EXEMPT = {
 
 def test_each_command_is_audited_or_exempt() -> None:
     """For a new command, set ``audit`` in ``kvql.protocol.commands``, or name the reason in ``EXEMPT``."""
-    others = {name for name, known in COMMANDS.items() if not known.audit} - set(audited.WITHOUT_WHERE)
+    others = {name for name, known in COMMANDS.items() if not known.audit} - set(statement_audit.WITHOUT_WHERE)
     assert others == set().union(*EXEMPT.values())
     without_keys = {
         name for name, known in redis_commands.COMMANDS.items() if known.kind == "write" and known.accepts(1)

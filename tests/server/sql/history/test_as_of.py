@@ -39,7 +39,7 @@ def add_user(store: TimedStore, name: str) -> Principal:
 
     transaction = Transaction(store.engine, "")
     transaction.put(SYSTEM_NAMESPACE, USER + name, encode(User("hash")), None)
-    assert isinstance(step(transaction.commit()), int)
+    assert isinstance(step(transaction.commit_own_records()), int)
     transaction.close()
     return Principal(name)
 

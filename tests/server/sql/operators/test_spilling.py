@@ -20,6 +20,7 @@ import kvql
 from tests.postgres import data, queries
 from tests.repetitions import enough
 from tests.server.busy import BusyStore
+from tests.server.here import use_settings
 from tests.soak import columns
 from tests.soak.column_statements import Statements
 
@@ -160,7 +161,7 @@ def test_on_a_server(spilled: Counter[str]) -> None:
         for operator, text in enough([LARGE[0], *LARGE[6:19:3]], soak=LARGE[::3]):  # one query for an operator
             answers = []
             for spill_bytes in (10**9, 40_000):
-                busy.executor.settings = Settings(spill_bytes=spill_bytes)
+                use_settings(busy.executor, Settings(spill_bytes=spill_bytes))
                 spilled.clear()
                 answers.append(repr(busy.rows(text)))
             assert answers[0] == answers[1] and spilled[operator], text

@@ -150,7 +150,7 @@ def test_each_constant_after_each_other(executor, dialect, monkeypatch):
                 continue
             io = FastPath(executor).reader(time.monotonic())
             for value, _, others, expected in asked:
-                result = statement.run(io, others)
+                result = statement.run(io, others, executor.pipeline.policy)
                 if result is not None and value is not first:
                     answered.add(text)
                 if result is not None and shown(result) != expected:

@@ -71,6 +71,16 @@ def test_a_cell_that_went_there_and_back_was_changed_later(shelf: Store) -> None
     assert shelf(f"{undo}{KEEP}; SELECT name, seen FROM shelf") == [("x", 0)]
 
 
+def test_a_pair_that_expires_between_the_steps_of_an_undo_stays_gone(store: Store) -> None:
+    store("PUT k 100 TTL 1m")
+    first = store.happen("UPDATE main SET value = value + 1 WHERE key = 'k'")
+    second = store.happen("UPDATE main SET value = 6200 WHERE key = 'k'")
+    store(f"{first} ON CONFLICT MERGE")
+    store.clock.advance(60)
+    store(f"{second} ON CONFLICT MERGE")
+    assert store("SELECT value FROM main WHERE key = 'k'") == []
+
+
 def test_members_values_and_expiry_are_kept(store: Store) -> None:
     undo = store.happen('UPDATE doc {"a": 2, "b": 2}; UPDATE s2 wrong; EXPIRE s2 1h; PERSIST s1; UPDATE s1 wrong')
     store("UPDATE main SET a = 3 WHERE key = 'doc'; UPDATE main SET value = 'new' WHERE key = 's2'; EXPIRE s1 2h")

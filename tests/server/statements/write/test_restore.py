@@ -15,6 +15,7 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import from_micros
 from tests.repetitions import enough
+from tests.server.here import use_settings
 from tests.server.timed import ENGINES, TimedStore
 
 SECOND = 1_000_000
@@ -229,7 +230,7 @@ def test_a_statement_that_is_too_large_is_refused_whole(store: TimedStore) -> No
     from kvql_server.system.settings import Settings
 
     store("PUT a 1, b 2")
-    store.executor.settings = Settings(statement_bytes_max=2_000)
+    use_settings(store.executor, Settings(statement_bytes_max=2_000))
     for n in range(20):
         store(f"UPSERT k{n:02} {'x' * 200}")
     then = store.revision

@@ -224,6 +224,6 @@ async def _called(pairs: Pairs, words: list[bytes], *, writes: bool) -> Any:
         return await pairs.attempt(command, words[1:])
     except (Error, Refusal) as e:
         if isinstance(e, Error):
-            pairs.session.note(pairs.call.request, e)
+            pairs.session.finish_failed(pairs.call, e)
         pairs.connection.server.refusals.note(words, e, pairs.session.user)
         return e

@@ -1,4 +1,4 @@
-"""Decide which requests go into the audit log, and describe them there.
+"""Decide which requests go into the audit log, and describe them there, for ``Pipeline.finish``.
 
 An entry contains names, rights and settings. It never contains a password or the value of a pair.
 """
@@ -6,6 +6,7 @@ An entry contains names, rights and settings. It never contains a password or th
 from __future__ import annotations
 
 import secrets
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -16,8 +17,7 @@ from kvql.protocol.commands import COMMANDS
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import display
-from kvql_server.executor import Lane
-from kvql_server.request.context import SUBQUERIES_MAX
+from kvql_server.request.context import SUBQUERIES_MAX, Call
 from kvql_server.system import audit
 
 WITHOUT_WHERE: Final = ("delete_rows", "update_rows")
@@ -26,60 +26,70 @@ _WRITE_NOTHING: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
 _NAMES: Final = ("owner", "user", "role", "grantee", "session")
 
 
-def note(user: str, peer: str, request: pb.Request, outcome: Result | Error | None, lane: Lane) -> None:
-    """Log a request if it is audited or was denied. Call this after each request of the lane, because the end of a
-    transaction with audited requests is logged too."""
-    error = outcome if isinstance(outcome, Error) else None
+def record(call: Call, outcome: Result | Error | None, cleared: Sequence[str]) -> None:
+    """Log a request if it is audited or was denied, or if it ends a transaction that has audited requests."""
+    request = call.request
+    result = "ok" if isinstance(outcome, Result) else "failed" if outcome is None else f"failed {outcome.sqlstate}"
     revision = outcome.committed if isinstance(outcome, Result) else 0
     name = request.WhichOneof("command")
     for query in request.queries[:SUBQUERIES_MAX] if not request.mode else ():
         if (inner := query.write.WhichOneof("command")) and _is_audited(query.write, inner):
-            what = _what(inner, getattr(query.write, inner), request.namespace or lane.namespace)
-            record(inner, _result(error), user, peer, lane, what, "all pairs", revision)
+            what = _what(inner, getattr(query.write, inner), call.namespace_in_use)
+            _log_change(call, inner, result, what, "all pairs", revision)
     if name is not None and _is_audited(request, name):
         command = getattr(request, name)
-        what = _what(name, command, request.namespace or lane.namespace)
+        what = _what(name, command, call.namespace_in_use)
         action = "revoke" if name == "grant" and command.revoke else name
-        record(action, _result(error), user, peer, lane, what, _detail(name, command, is_done=error is None), revision)
-    elif error is not None and error.sqlstate == errors.PERMISSION_DENIED:
-        named = "" if name is None else getattr(getattr(request, name), "namespace", "")
-        what = named or request.namespace or lane.namespace
-        audit.event(name or "request", "denied", actor=user, peer=peer, what=what)
-    if lane.audited:
-        _note_transaction(user, peer, request.transaction, error, lane, revision)
+        _log_change(call, action, result, what, _detail(name, command, is_done=result == "ok"), revision)
+    elif isinstance(outcome, Error):
+        record_denial(call, outcome)
+    for namespace in cleared:
+        _log_change(call, "flushdb", result, namespace, revision=revision)
+    if call.lane.audited:
+        _log_transaction(call, result, revision)
 
 
-def record(
-    action: str, result: str, user: str, peer: str, lane: Lane, what: str, detail: str = "", revision: int = 0
-) -> None:
+def record_denial(call: Call, error: Error) -> None:
+    """Log an error if it says that the user lacks a privilege."""
+    if error.sqlstate == errors.PERMISSION_DENIED:
+        name = call.request.WhichOneof("command")
+        named = "" if name is None else getattr(getattr(call.request, name), "namespace", "")
+        what = named or call.namespace_in_use
+        audit.event(name or "request", "denied", actor=call.principal.name, peer=call.lane.peer or "", what=what)
+
+
+def _log_change(call: Call, action: str, result: str, what: str, detail: str = "", revision: int = 0) -> None:
     """Log a change. Inside a transaction, add an id that the entry for its COMMIT will have too."""
+    lane = call.lane
     if lane.transaction is not None and not lane.audited:
         lane.audited = secrets.token_hex(4)
     audit.event(
-        action, result, actor=user, peer=peer, what=what, detail=detail, transaction=lane.audited, revision=revision
+        action,
+        result,
+        actor=call.principal.name,
+        peer=lane.peer or "",
+        what=what,
+        detail=detail,
+        transaction=lane.audited,
+        revision=revision,
     )
 
 
-def _note_transaction(
-    user: str, peer: str, command: pb.TransactionCommand, error: Error | None, lane: Lane, revision: int
-) -> None:
-    if lane.transaction is None:
+def _log_transaction(call: Call, result: str, revision: int) -> None:
+    command = call.request.transaction
+    if call.lane.transaction is None:
         if command.action == command.COMMIT:
-            record("commit", _result(error), user, peer, lane, "", revision=revision)
+            _log_change(call, "commit", result, "", revision=revision)
         else:
-            record("rollback", "ok", user, peer, lane, "")
-        lane.audited = ""
-    elif error is None and command.action in (command.SAVEPOINT, command.ROLLBACK_TO):
-        record(command.Action.Name(command.action).lower(), "ok", user, peer, lane, command.name)
+            _log_change(call, "rollback", "ok", "")
+        call.lane.audited = ""
+    elif result == "ok" and command.action in (command.SAVEPOINT, command.ROLLBACK_TO):
+        _log_change(call, command.Action.Name(command.action).lower(), "ok", command.name)
 
 
 def _is_audited(request: pb.Request, name: str) -> bool:
     is_listed = COMMANDS[name].audit or (name in WITHOUT_WHERE and not getattr(request, name).HasField("where"))
     return is_listed and request.mode not in _WRITE_NOTHING
-
-
-def _result(error: Error | None) -> str:
-    return "ok" if error is None else f"failed {error.sqlstate}"
 
 
 def _what(name: str, command: Any, in_use: str) -> str:
