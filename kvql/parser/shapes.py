@@ -65,7 +65,7 @@ are of the same class and have equally many tokens. Long ones must have the same
 texts. The value is a list of two numbers: the count, and the count at which to make the regular expression."""
 SIGHTS_MAX: Final = 1000
 SHORT_TOKENS: Final = 8
-_LITERAL: Final = re.compile(r"'[^']*'|[0-9]+")
+_LITERAL: Final = re.compile(r"'[^']*'|\b[0-9]+")
 
 
 def run(

@@ -51,6 +51,7 @@ class Session(Protocol):
         *,
         parameters: Mapping[str, Any] | None = None,
         carry_on: bool = False,
+        as_written: bool = False,
     ) -> Iterator[tuple[int, Result | Error]]: ...
 
 

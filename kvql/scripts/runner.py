@@ -113,7 +113,7 @@ class Runner(ABC):
 
     def results(self, flight: Flight) -> Iterator[tuple[int, Result | Error]]:
         """Send many statements, and yield their results."""
-        return self.client.run_many(flight, parameters=self.parameters or None, carry_on=self.carry_on)
+        return self.client.run_many(flight, parameters=self.parameters or None, carry_on=self.carry_on, as_written=True)
 
     def flight(self) -> Flight:
         """Return the statements of ``text`` for a pipeline."""

@@ -9,12 +9,12 @@ hundreds of connections would have to parse and describe them again.
 
 from __future__ import annotations
 
-import re
 from contextlib import suppress
 from copy import copy
 from typing import Any, Final
 
 from kvql.errors import Error
+from kvql.parser.literals import Shape, with_parameters
 from kvql.support.recent import Recent
 from kvql_server.frontends.postgres import in_list_statement_reuse
 from kvql_server.frontends.postgres.prepared import REPEATED_MAX, Prepared, computed, parsed
@@ -26,36 +26,11 @@ _SHAPES_MAX: Final = 64
 _SHARED_MAX: Final = 1_024
 _PART_LENGTH: Final = 8
 """Each part of a shape takes the memory of so many characters."""
-# nine digits always have the type integer; quoted names are skipped
-_LITERAL: Final = re.compile(r"""("[^"]*"|'(?:[^']|'')*'|(?<![\w.)])-?[0-9]{1,9}(?![\w.]))""")
-_UNUSUAL: Final = re.compile(r"[$?{]|--|/\*")
-"""Outside quotes, these may change how the parser reads quotes and digits. A backslash may do so anywhere."""
-
-Shape = tuple[Any, ...]
-"""The text between the literals. In their place stands 1 or -1 for the sign of an integer, and 0 for a text. A query
-that is shared as it is has its text and the OIDs of its parameters. With a third part, which is empty, it stands for
-all widths of their integers."""
 Known = Recent[tuple[Shape, str, tuple[str, ...]], Prepared | int]
-"""For a shape, a current namespace and a search path: its statement, or the number of its sights."""
+"""For a shape, a current namespace and a search path: its statement, or the number of its sights.
 
-
-def split(text: str) -> tuple[Shape, list[Any]]:
-    """Return the shape of a text and its literals. Both are empty for a long or unusual text."""
-    if len(text) > REPEATED_MAX or "\\" in text:
-        return (), []
-    parts: list[Any] = _LITERAL.split(text)
-    if _UNUSUAL.search(" ".join(parts[::2])):
-        return (), []
-    literals: list[Any] = []
-    for at in range(1, len(parts), 2):
-        token = parts[at]
-        if token[0] == "'":
-            literals.append(token[1:-1].replace("''", "'"))
-            parts[at] = 0
-        elif token[0] != '"':
-            literals.append(int(token))
-            parts[at] = -1 if token[0] == "-" else 1
-    return tuple(parts), literals
+A query that is shared as it is has its text and the OIDs of its parameters as its shape. With a third part, which is
+empty, it stands for all widths of their integers."""
 
 
 class Similar:
@@ -124,8 +99,7 @@ class Similar:
             self._refused[shape] = None
 
     async def _general(self, shape: Shape, literals: list[Any], statement: Prepared) -> Prepared | None:
-        numbers = iter(range(1, len(literals) + 1))
-        text = "".join([part if isinstance(part, str) else f" ${next(numbers)} " for part in shape])
+        text = with_parameters(shape)
         with suppress(Error, ValueError):
             session = self._session
             [node] = await parsed(session, text)

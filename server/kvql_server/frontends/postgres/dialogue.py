@@ -6,11 +6,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
 from kvql import errors, parser
+from kvql.parser.literals import split
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.frontends.postgres import commands, wire
-from kvql_server.frontends.postgres.auto_parameterization import Similar, split
+from kvql_server.frontends.postgres.auto_parameterization import Similar
 from kvql_server.frontends.postgres.portals import ALL, Portal
-from kvql_server.frontends.postgres.prepared import Prepared, parsed, types_of
+from kvql_server.frontends.postgres.prepared import REPEATED_MAX, Prepared, parsed, types_of
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.backend import public
 from kvql_server.frontends.shared.text_statements import INLINE_MAX, TextStatement, located
@@ -78,7 +79,7 @@ class Dialogue:
         if (known := session.recent.get((text, ()))) is not None:
             await self._simple(self._remembered(await known.renewed(session)))
             return
-        shape, literals = split(text)
+        shape, literals = split(text, REPEATED_MAX)
         if literals and (general := await self._similar.find(shape)) is not None:
             await self._in_place_of(text, general, literals)
         elif len(nodes := await parsed(session, text)) <= 1:

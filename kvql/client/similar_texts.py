@@ -1,0 +1,93 @@
+"""Let statements that differ only in their values share a text, because only a repeated text is prepared.
+
+SELECT * FROM t WHERE id = 7               SELECT * FROM t WHERE id = $1
+SELECT * FROM t WHERE id IN (?, … 9 times)  SELECT * FROM t WHERE id IN (?, … 16 times), repeating the last value
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Any, Final
+
+from kvql import ast
+from kvql.client.parse_cache import Texts
+from kvql.compiler import compile_statement
+from kvql.errors import Error
+from kvql.parser import literals
+from kvql.support.recent import Recent
+
+_STATEMENTS: Final = (ast.Select, ast.Insert, ast.Update, ast.Delete)
+_LENGTH_MAX: Final = 2000
+_SHAPES_MAX: Final = 256
+_SIGHTS: Final = 3
+"""The number of texts of one shape that run as they are. Most shapes never come again."""
+_LIST: Final = re.compile(r"\b(IN\s*\(\?)((?:,\s*\?){4,255})\)", re.IGNORECASE)
+_LIST_SIZES: Final = (16, 64, 128, 256)
+
+
+class SimilarTexts:
+    """The shapes that one client has seen."""
+
+    def __init__(self, texts: Texts) -> None:
+        self._texts = texts
+        self._shapes: Recent[literals.Shape, str | int | None] = Recent(_SHAPES_MAX)
+        """For each shape: its text with parameters, the number of its sights, or None if it can't have such a text."""
+        self._lists: Recent[tuple[str, str], set[int]] = Recent(_SHAPES_MAX)
+        """For the text before and after a list: the first lengths that it has had."""
+
+    def with_parameters(self, text: str) -> tuple[str, list[Any]] | None:
+        """Return a text with parameters and their values, if together they compile to the same request as ``text``."""
+        shape, values = literals.split(text, _LENGTH_MAX)
+        if not values:
+            return None
+        known = self._shapes.get(shape, 0)
+        if type(known) is int or (known and known not in self._texts.templates):
+            is_rare = type(known) is int and known < _SIGHTS
+            known = self._shapes[shape] = int(known) + 1 if is_rare else self._learn(text, shape, values)
+        return (known, values) if type(known) is str else None
+
+    def _learn(self, text: str, shape: literals.Shape, values: list[Any]) -> str | None:
+        general = literals.with_parameters(shape)
+        try:
+            statement = self._texts.one(general)
+            if not isinstance(statement, _STATEMENTS):
+                return None
+            wanted = compile_statement(self._texts.one(text), None)
+            # the second call makes the template
+            is_same = [self._texts.request(statement, values, general) for _ in range(2)] == [wanted, wanted]
+        except Error:
+            return None
+        return general if is_same and general in self._texts.templates else None
+
+    def with_padded_list(self, text: str, parameters: Sequence[Any]) -> tuple[str, Sequence[Any]]:
+        """Fill up the list after IN in a query to one of a few lengths, once it has had several different ones."""
+        found = _LIST.search(text)
+        if found is None or text.count("?") != len(parameters):  # a ? may be an operator, or part of a string
+            return text, parameters
+        before = text[: found.end(1)]
+        after = text[found.end(2) :]
+        length = found[2].count("?") + 1
+        lengths = self._lists.get((before, after))
+        if lengths is None:
+            lengths = self._lists[before, after] = set()
+        if len(lengths) < _SIGHTS:
+            if not self._names_column(text):
+                lengths.add(length)
+            return text, parameters
+        size = next(size for size in _LIST_SIZES if size >= length)
+        end = before.count("?") + length - 1
+        padded = [*parameters[:end], *[parameters[end - 1]] * (size - length), *parameters[end:]]
+        return before + ", ?" * (size - 1) + after, padded
+
+    def _names_column(self, text: str) -> bool:
+        """Return True unless a text is a query that has no list in its result columns, which are named after it."""
+        try:
+            statement = self._texts.one(text)
+        except Error:
+            return True
+        if not isinstance(statement, ast.Select):
+            return True
+        return any(
+            isinstance(node, ast.In) for item in statement.walk() if type(item) is ast.Item for node in item.walk()
+        )
