@@ -8,7 +8,7 @@ from typing import Any, Final
 from kvql import errors, parser
 from kvql.parser.literals import split
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.frontends.postgres import commands, wire
+from kvql_server.frontends.postgres import commands, insert_batches, wire
 from kvql_server.frontends.postgres.auto_parameterization import Similar
 from kvql_server.frontends.postgres.portals import ALL, Portal
 from kvql_server.frontends.postgres.prepared import REPEATED_MAX, Prepared, parsed, types_of
@@ -21,6 +21,8 @@ _INLINE_BYTES: Final = 4_096
 _EXECUTE: Final = wire.message(b"E", bytes(5))
 _ALONE: Final = (_EXECUTE + b"S", wire.message(b"D", b"P\0") + _EXECUTE + b"S")
 """The messages that most drivers send after Bind."""
+_NEXT: Final = (_ALONE[0][:-1], _ALONE[1][:-1])
+"""The same without the Sync, as in a pipeline. Inside a block, it doesn't matter what follows."""
 _REMEMBERED_MAX: Final = 32 * INLINE_MAX
 """Above this length of all recent statements, a long one, such as an ORM's query of the catalog, displaces others."""
 
@@ -32,6 +34,8 @@ class Dialogue:
         self.session, self._connection = session, session.connection
         self._similar = Similar(session)
         self._skips = False
+        self._single_rows = 0
+        """The number of further rows of a rejected batch, which must run one by one."""
         self._fresh: Prepared | None = None
         """The statement that was described last, if nothing has run since."""
 
@@ -50,6 +54,7 @@ class Dialogue:
                 if session.must_finish:
                     await self._attempt(session.finish(), fails=False)
                 self._skips, self._fresh = False, None
+                self._single_rows = 0
                 session.ready()
 
     async def _attempt(self, step: Awaitable[object], *, fails: bool = True) -> None:
@@ -157,10 +162,12 @@ class Dialogue:
         """If a repeated statement is executed alone and its result is short, answer without a portal."""
         session, following = self.session, self._connection.messages.data
         if session.block and not statement.is_query:
-            if not (following.startswith(_ALONE) and self._is_plain_write(statement)):
+            if not (following.startswith(_NEXT) and self._is_plain_write(statement)):
                 return False
             describes = following[:1] == b"D"
             head = wire.BOUND + statement.shape((), formats, session.rules).description * describes
+            if await self._insert_batch(statement, arguments, head, _NEXT[describes]):
+                return True
             if is_done := await self._write(statement, arguments, head):
                 del following[: len(_ALONE[describes]) - 1]
             return is_done
@@ -184,6 +191,31 @@ class Dialogue:
             session.tell(notice)
         tag = wire.complete(statement.tag.format(len(rows) if shape.columns else result.row_count))
         self._connection.out += wire.BOUND + shape.description * describes + shape.messages(rows) + tag
+        return True
+
+    async def _insert_batch(self, statement: Prepared, arguments: list[Any], head: bytes, execute: bytes) -> bool:
+        """Insert a row together with those of the following messages, or return False."""
+        session = self.session
+        unread = self._connection.messages.data
+        if self._single_rows:
+            self._single_rows -= 1
+            return False
+        batch = (
+            None if session.backend.stopping else insert_batches.gather(session, statement, arguments, unread, execute)
+        )
+        if batch is None:
+            return False
+        session.check_alive()
+        session.last = statement
+        self._fresh = None
+        result = await session.try_rows(batch.request)
+        if result is None:
+            self._single_rows = batch.rows - 1
+            return False
+        del unread[: batch.end]
+        for notice in result.notices:
+            session.tell(notice)
+        self._connection.out += (head + wire.complete(statement.tag.format(1))) * batch.rows
         return True
 
     def _is_plain_write(self, statement: Prepared) -> bool:

@@ -65,6 +65,8 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         )
         items = f"{among.code}.{'extremes' if has_extremes else 'values'}"
         return _loop(builder, comparison, values[0], items, among.rows[0], every)
+    if values[0].type.only is Type.DECIMAL and _compares_number_with_floats(builder, values[0], among):
+        values[0] = own_order.applied(builder, _rounded_like_float, values[0])
     if is_membership and (changing := _changing(builder, among.known, values[0].types)):
         return conditions.in_(builder, pb.Step(op=pb.OP_IN, flags=int(every)), [values[0], *changing])
     listed = (
@@ -128,6 +130,11 @@ def _with_digits(builder: Builder, value: Item) -> Item:
 
 def _digits(number: float) -> Decimal | float:
     return Decimal(repr(number)) if math.isfinite(number) else number
+
+
+def _rounded_like_float(number: Decimal | None) -> Decimal | float | None:
+    """Keep only the digits that a number has when PostgreSQL converts it to a float."""
+    return None if number is None else _digits(float(number))
 
 
 def _item_with_own_order(builder: Builder, op: int, value: Item, array: Item) -> Item | None:

@@ -189,3 +189,9 @@ def test_only_a_path_with_one_dimension_can_change_a_document(con, call):
     assert changed["a"]["b"] == 1
     with pytest.raises(kvql.Error, match="wrong number of array subscripts"):
         con.execute("SELECT " + call.format(document, "'{{a},{c}}'::text[]"))
+
+
+def test_a_numeric_is_rounded_beside_an_array_of_floats():
+    query = "SELECT x > ANY (a), x = ANY (a) FROM (VALUES (0.10000000000000000001, ARRAY[0.1::float8])) v (x, a)"
+    with kvql.connect(":memory:") as con:
+        assert con.execute(query).fetchall() == [(False, True)]
