@@ -87,6 +87,11 @@ class Description:
         return not RESERVED.isdisjoint(map(str.lower, self.fields))
 
     @property
+    def is_constrained_table(self) -> bool:
+        """Whether it has columns and constraints. A namespace of documents can have constraints too."""
+        return bool(self.fields and self.constraints)
+
+    @property
     def has_rules(self) -> bool:
         """Whether it has more than columns, indexes and options, so that only a KVQL store can hold it."""
         return bool(self.constraints or self.generated or self.sequences or self.comments or self.keyed)

@@ -36,7 +36,7 @@ def overwritten(host: Host, statement: ast.Import) -> tuple[int, bool]:
     try:
         with suppress(OSError):  # the IMPORT reports it
             found = Description.of_namespace(session, ast.Name(name)) if session.foreign is None else Description()
-            if found.hides_pair or (found.constraints and form != formats.KVQL):
+            if found.hides_pair or (found.is_constrained_table and form != formats.KVQL):
                 return total, False
             if conflict is not None and conflict.target not in ((), (KEY,)):
                 return min(total, sum(1 for _ in replacements(host, statement))), False

@@ -65,7 +65,7 @@ class Target:
         types = {field.lower(): kind.split(" ")[0] for field, kind in self.found.fields.items()}
         self.date_columns = frozenset(field for field, kind in types.items() if kind == "date")
         self.has_documents = bool(counts.get(name)) and not self.found.fields and session.foreign is None
-        self.is_table = self.found.hides_pair or bool(self.found.constraints or self.found.sequences)
+        self.is_table = self.found.hides_pair or self.found.is_constrained_table or bool(self.found.sequences)
         """Whether the server gives the rows their keys and numbers."""
         self.is_blank = name == "main" and counts.get(name) == 0 and not (self.found.fields or self.found.indexes)
         """Whether it is the empty namespace that ``kvql.open`` creates, which the user may not know of."""

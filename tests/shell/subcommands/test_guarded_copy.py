@@ -50,6 +50,15 @@ def test_a_copy_lists_the_keys_that_it_overwrites_and_deletes(copy, prod, more):
     assert "\noverwritten: currency\ndeleted: 'a, b', blocked\n" in said
 
 
+def test_a_check_on_documents_is_copied_and_enforced(copy, prod):
+    ask("./prod", "ALTER NAMESPACE main ADD CONSTRAINT small CHECK (size < 10)")
+    assert copy("./prod", "./test")[0] == 0
+    Path("new.json").write_text('{"currency": "CHF", "pool": {"size": 50}}')
+    code, _, said = copy("new.json", "./test", "--replace")
+    assert (code, ask("./test", "SELECT size FROM main WHERE key = 'pool'")) == (3, [(5,)])
+    assert '"small"' in said
+
+
 def test_the_list_of_keys_has_a_limit(copy, prod):
     ask("./prod", f"INSERT INTO main (key, value) SELECT 'k' || n, n FROM generate_series(1, {KEYS_MAX + 3}) n")
     [line] = [line for line in copy(*RELEASE)[2].splitlines() if line.startswith("deleted: ")]

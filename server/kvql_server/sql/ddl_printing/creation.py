@@ -170,6 +170,8 @@ class Creation:
 
     def _is_added_later(self, constraint: Constraint) -> bool:
         """Return whether a constraint would fail or get another meaning inside CREATE TABLE."""
+        if not self._record.fields:
+            return True
         if constraint.parent == self._printer.table and not self._has_inline_key(constraint.parent_columns):
             return True
         if constraint is not self._record.primary_key or not self._printer.reader.dialect.numbers_integer_keys:

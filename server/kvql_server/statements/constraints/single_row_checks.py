@@ -1,20 +1,25 @@
-"""Apply the rules that depend on one row alone: generated columns and CHECK."""
+"""Apply the rules that depend on one row alone: generated columns and CHECK.
+
+A namespace of documents can have CHECKs too. A missing field is NULL, which satisfies them, as it does in a table.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Iterable
 from functools import lru_cache
 from threading import get_ident
 from typing import Any, Final, NamedTuple, Protocol
 
 from kvql.errors import Error
 from kvql.language.dialects import evaluation_dialect
-from kvql.values import Json
+from kvql.language.names import short
+from kvql.values import Json, display
 from kvql_server.catalog.records import CHECK, Constraint, Field, Namespace
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.decoding import decoded
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import Rules, stored_rules
+from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.statements.constraints import violations
 from kvql_server.statements.constraints.declared import dump_row
@@ -27,7 +32,9 @@ class _Row(NamedTuple):
 
 
 @lru_cache(maxsize=1024)
-def _compiled(table: str, expression: str, fields: tuple[Field, ...], rules: Rules, _thread: int) -> Callable[..., Any]:
+def _compiled(
+    table: str, expression: str, fields: tuple[Field, ...], rules: Rules, _thread: int
+) -> tuple[Callable[..., Any], Skipped]:
     """Each thread needs a function of its own, because this remembers the last row that it has decoded."""
     scope, condition = Scope(table, fields), decoded(expression)
     if rules.zone:  # a stored literal without an offset means UTC
@@ -36,14 +43,40 @@ def _compiled(table: str, expression: str, fields: tuple[Field, ...], rules: Rul
         condition = pinned(Builder(scope, 0, _STEPS_MAX, rules=Rules(rules.dialect)), condition, None, has_zone=True)
     builder = Builder(scope, 0, _STEPS_MAX, rules=rules)
     code = builder.program(condition, 0).code
-    return builder.compiled(code)
+    return builder.compiled(code), builder.skipped
 
 
 def check(table: str, fields: tuple[Field, ...], constraint: Constraint, value: Json, zone: str) -> None:
     """Raise 23514 if a CHECK is false for a row, in the zone of the session."""
     rules = stored_rules(evaluation_dialect(constraint), zone)
-    if _compiled(table, constraint.check, fields, rules, get_ident())(None, _Row(value)) is False:
-        raise violations.failed_check(table, constraint, list(map(json_python(value).get, constraint.columns)))
+    condition, skipped = _compiled(table, constraint.check, fields, rules, get_ident())
+    if fields:
+        if condition(None, _Row(value)) is False:
+            raise violations.failed_check(table, constraint, list(map(json_python(value).get, constraint.columns)))
+        return
+    skipped.clear()
+    skipped.next_row()
+    result = condition(None, _Row(value))
+    # Comparing different types gives NULL, but `percent <= 100` must not accept "high".
+    if result is False or (result is None and any(skipped.types.values())):
+        raise _failed_by_document(table, constraint, value)
+
+
+def _failed_by_document(name: str, constraint: Constraint, value: Any) -> Error:
+    is_object = type(value) is Json and value.text.startswith("{")
+    if is_object and constraint.columns:
+        return violations.failed_check(name, constraint, list(map(json_python(value).get, constraint.columns)))
+    error = violations.failed_check(name, constraint, None)
+    error.hint = f"the failing value is {short(display(value))}"
+    return error
+
+
+def check_documents(name: str, constraints: Iterable[Constraint], values: Iterable[Any]) -> None:
+    """Raise 23514 unless these values satisfy the constraints of a namespace without declared fields."""
+    checks = sorted(constraints, key=lambda one: one.name)
+    for value in values:
+        for constraint in checks:
+            check(name, (), constraint, value, "")
 
 
 def is_broken(table: str, fields: tuple[Field, ...], constraint: Constraint, value: Json, zone: str) -> bool:

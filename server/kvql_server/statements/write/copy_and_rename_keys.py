@@ -22,7 +22,7 @@ from kvql.values import quote
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import NAMESPACE, Namespace, encode
 from kvql_server.collections import kinds
-from kvql_server.collections.base import Collection, may_have_collections
+from kvql_server.collections.base import Collection
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page
 from kvql_server.engines.sizes import entries_bytes
 from kvql_server.model import write_metadata
@@ -60,7 +60,7 @@ async def transfer(transaction: Transaction, call: Call) -> Result:
 
 
 def _check_not_table(namespace: str, record: Namespace, command: pb.TransferCommand) -> None:
-    if may_have_collections(record):
+    if not (record.fields or record.query):
         return
     statement = f"{'RENAME' if command.is_rename else 'COPY'} {'PREFIX' if command.is_prefix else 'KEY'}"
     if command.is_rename and not command.is_prefix:
@@ -261,6 +261,10 @@ class _Transfer:
             effect = UPDATED
         else:
             value_rule(self._record, self._call).check(values)
+            if self._record.constraints:
+                from kvql_server.statements.constraints.single_row_checks import check_documents
+
+                check_documents(self._target, self._record.constraints, values)
         self._transaction.writing.put_many(self._target, new_keys, values, expiry_times, effect=effect, facts=row_facts)
         self._finish(page)
 

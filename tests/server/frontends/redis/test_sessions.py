@@ -48,6 +48,16 @@ async def test_a_connection_ends_with_its_login(door: Door, change: str) -> None
     assert {session.user for session in door.here.service.sessions} == {"root", "ann"}
 
 
+async def test_a_check_on_documents_holds_for_hashes(door: Door) -> None:
+    root = await door.log_in("root")
+    assert await root("HSET cart percent 5") == 1
+    await root("KVQL", "ALTER NAMESPACE main ADD CONSTRAINT sane CHECK (percent <= 100)")
+    for command in ("HSET cart percent 101", "HINCRBY cart percent 96", "HSET other percent high"):
+        assert "sane" in await root(command)
+    assert await root("HSET cart owner web") == 1
+    assert await root("SET plain text") == b"OK"
+
+
 async def test_show_sessions_and_cancel(door: Door) -> None:
     ann, root = await door.log_in(), await door.log_in("root")
     await ann("KVQL", "BEGIN")

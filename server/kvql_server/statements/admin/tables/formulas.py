@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.language.functions import Volatility
-from kvql.language.names import part
+from kvql.language.names import VALUE, part
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, type_of
 from kvql_server.catalog.records import Field
@@ -53,7 +53,7 @@ async def stored(
         if node.op == pb.OP_CALL:
             used = f"{node.name}()" if _changes(node.name, node.step.arity) else ""
         elif node.op == pb.OP_COLUMN and not (found := scope.find(node.parts)).path:
-            used = found.column
+            used = "" if found.column == VALUE and not scope.fields else found.column
         if used:
             hint = "the result must depend only on the columns of the row"
             raise errors.error(errors.NOT_SUPPORTED, f"cannot use {used} in {what}", hint=hint)
@@ -154,6 +154,9 @@ def with_names(formula: str, scope: Scope, names: Mapping[str, str]) -> str:
 
     def parts(written: Sequence[str]) -> Sequence[str]:
         path = scope.find(written).path
+        if path and not scope.fields and len(written) > 1:
+            # in a copy, the first step of a path could be the name of the namespace
+            return [VALUE, *map(part, path)]
         if not path or not scope.declares(path[0]):
             return written
         return [part(name) for name in (names.get(path[0], path[0]), *path[1:])]

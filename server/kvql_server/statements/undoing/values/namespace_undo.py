@@ -14,7 +14,7 @@ from kvql.language.names import counted, listed
 from kvql.result import Notice
 from kvql.values.json_text import length_of
 from kvql_server.catalog import column_history
-from kvql_server.catalog.records import Namespace
+from kvql_server.catalog.records import Constraint, Namespace
 from kvql_server.engines.base import Change, Entry
 from kvql_server.model import validation
 from kvql_server.model.sameness import is_same_value
@@ -23,6 +23,7 @@ from kvql_server.request.key_rule import rule_of
 from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.request.value_rule import value_rule
 from kvql_server.statements.admin.tables.schema import Schema
+from kvql_server.statements.constraints.single_row_checks import check_documents
 from kvql_server.statements.queue_rules import RevivedJobs
 from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog.catalogs import Relation, Sides, open_table
@@ -92,6 +93,8 @@ class PairUndo:
         """The last revision of each pair on this page that was written again before a wrong TTL made it expire."""
         self._key_rule = rule_of(schema.transaction, name, target)
         self._value_rule = value_rule(target, schema.call)
+        self._document_checks: list[Constraint] = []
+        """The CHECKs that documents must satisfy. Those that the undo brings back are validated afterwards."""
         self._is_verbatim = False
         self._is_unwritten = False
         self._read_count = 0
@@ -123,6 +126,9 @@ class PairUndo:
         present = {field.number for field in now.record.fields}
         self._revived = [one.name for one in self.target.fields if one.number not in present and not one.generated]
         self._is_verbatim = self.values.is_verbatim and records.before.options == self.target.options
+        if not self.target.fields:
+            self._document_checks = [one for one in self.target.constraints if one in now.record.constraints]
+            self._is_verbatim &= not self._document_checks
         names = {field.name for field in self.target.fields if field.number in counters}
         names.update([one for one in counters if isinstance(one, str)])
         self.has_counters = bool(names)
@@ -578,6 +584,8 @@ class PairUndo:
         if is_new:  # an old key may contain invisible characters, which a new one must not
             self._key_rule.admit((key,), is_new=False)
         self._value_rule.check((value,))
+        if self._document_checks:
+            check_documents(self.name, self._document_checks, (value,))
 
     # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
 
