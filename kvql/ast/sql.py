@@ -458,11 +458,15 @@ class Take(Node):
 
 @node
 class PurgeRows(Node):
-    """The statement ``PURGE FROM shop WHERE …``, which erases pairs with all their earlier versions."""
+    """The statement ``PURGE FROM shop WHERE …``, which erases pairs with all their earlier versions.
+
+    With ``history``, it is PURGE HISTORY, which keeps their current values.
+    """
 
     namespace: Name
     where: Expression
     comment: Operand | None = None
+    history: bool = False
 
 
 @node

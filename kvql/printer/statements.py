@@ -39,7 +39,8 @@ def statement(node: ast.Statement) -> str:
             clauses = _clause("FOR", node.lease) + _clause("WAIT", node.wait) + _clause("LIMIT", node.limit)
             return f"TAKE FROM {namespace(target)}{clauses}{_comment(node.comment)}"
         case ast.PurgeRows(namespace=target):
-            return f"PURGE FROM {namespace(target)}{_clause('WHERE', node.where)}{_comment(node.comment)}"
+            verb = "PURGE HISTORY" if node.history else "PURGE"
+            return f"{verb} FROM {namespace(target)}{_clause('WHERE', node.where)}{_comment(node.comment)}"
         case ast.Update() | ast.Delete() | ast.Truncate() | ast.Restore() | ast.RestoreRevision():
             return _write(node)
         case _:

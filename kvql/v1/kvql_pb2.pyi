@@ -2842,7 +2842,10 @@ class PurgeRowsCommand(_message.Message):
 
     NAMESPACE_FIELD_NUMBER: _builtins.int
     WHERE_FIELD_NUMBER: _builtins.int
+    HISTORY_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
+    history: _builtins.bool
+    """PURGE HISTORY: keep the current values. `row_count` counts the keys that lose earlier values."""
     @_builtins.property
     def where(self) -> Global___Expression:
         """Required."""
@@ -2852,10 +2855,11 @@ class PurgeRowsCommand(_message.Message):
         *,
         namespace: _builtins.str = ...,
         where: Global___Expression | None = ...,
+        history: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["where", b"where"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["namespace", b"namespace", "where", b"where"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["history", b"history", "namespace", b"namespace", "where", b"where"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

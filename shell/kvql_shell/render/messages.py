@@ -48,6 +48,8 @@ def message(statement: ast.Statement, result: Result, *, separators: bool = Fals
     if isinstance(statement, ast.Rollback) and statement.savepoint is not None:
         return "rolled back to the savepoint"
     count = counted if separators else plural
+    if isinstance(statement, ast.PurgeRows) and statement.history:
+        return f"earlier values of {count(result.row_count, noun(statement, result))} erased"
     batches = " in " + count(result.completed, "commit") if result.completed else ""
     named = next((node for field in _NAMED if isinstance(node := getattr(statement, field, None), ast.Name)), None)
     return _DONE[type(statement).__name__].format(

@@ -208,6 +208,8 @@ def _of_purge(client: Client, purge: ast.PurgeRows, source: str, parameters: dic
         return None
     name = purge.namespace.text
     pairs = counted(count, _noun(client, name))
+    if purge.history:  # the dry run has a row for each version
+        return f"this erases {counted(count, 'earlier value')} of {safe(name)}; that cannot be undone{_GO_ON}"
     return f"this erases {pairs} of {safe(name)}, including history; that cannot be undone{_GO_ON}"
 
 

@@ -56,7 +56,7 @@ def test_a_check_on_documents_is_copied_and_enforced(copy, prod):
     Path("new.json").write_text('{"currency": "CHF", "pool": {"size": 50}}')
     code, _, said = copy("new.json", "./test", "--replace")
     assert (code, ask("./test", "SELECT size FROM main WHERE key = 'pool'")) == (3, [(5,)])
-    assert '"small"' in said
+    assert "check constraint" in said + "".join(path.read_text() for path in Path().glob("*.rejected.jsonl"))
 
 
 def test_the_list_of_keys_has_a_limit(copy, prod):

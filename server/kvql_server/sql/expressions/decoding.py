@@ -98,12 +98,12 @@ def tree_of(expression: pb.Expression, base: int | None = None) -> Node:
     return nodes_of(expression, base)[-1]
 
 
-def alternatives(expression: pb.Expression) -> Iterator[pb.Expression]:
-    """Yield the conditions that OR joins at the top of an expression."""
+def alternatives(expression: pb.Expression, op: int = pb.OP_OR) -> Iterator[pb.Expression]:
+    """Yield the conditions that OR, or another operator, joins at the top of an expression."""
     waiting = [tree_of(expression, 0)]
     while waiting:
         node = first = waiting.pop()
-        if node.op == pb.OP_OR:
+        if node.op == op:
             waiting += node.children
             continue
         while first.children:

@@ -101,6 +101,8 @@ class MemberTable(Table):
 
     async def _in_range(self, path: Path) -> AsyncIterator[Page]:
         self.heads.note_range(path)
+        if isinstance(self.reader, as_of.AsOf):
+            await self.reader.check_kept(self.namespace, path)
         if self.heads.is_current:
             self._transaction.guard(self.namespace, path.start, path.end)
         if not self.heads.record.has_collections:

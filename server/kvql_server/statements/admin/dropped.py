@@ -30,6 +30,7 @@ from kvql_server.catalog.auth import ADMIN, refused, restoring
 from kvql_server.catalog.records import (
     ADDED_COLUMNS,
     DROPPED,
+    ERASED_VERSIONS,
     NAMESPACE,
     NEVER_RESTORED,
     PUBLIC,
@@ -328,6 +329,11 @@ async def _remove(
             transaction.clear(reads)
         transaction.delete(SYSTEM_NAMESPACE, key)
         transaction.delete(SYSTEM_NAMESPACE, SEQUENCE + storage)
+        gaps = f"{ERASED_VERSIONS}{storage}/"
+        for name in [
+            name async for page in transaction.look(SYSTEM_NAMESPACE, gaps, prefix_end(gaps)) for name in page.keys
+        ]:
+            transaction.delete(SYSTEM_NAMESPACE, name)
         if record.namespace.fields:
             transaction.delete(SYSTEM_NAMESPACE, ADDED_COLUMNS + storage)
         for sequence in record.sequences.values():

@@ -168,6 +168,7 @@ async def _open(transaction: Transaction, call: Call, command: pb.ShowDiffComman
             table = former
         if isinstance(table.reader, as_of.AsOf):
             closing.callback(table.reader.close)
+            await table.reader.check_kept(namespace, keys_of(command)[0])
             steps += count_steps(state.as_of.revision) + count_steps(state.as_of.timestamp)
         if table.is_current:
             table.freeze()

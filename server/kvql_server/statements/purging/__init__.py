@@ -13,6 +13,9 @@ Start with ``statement``, which runs these phases:
 3. ``references`` follows foreign keys into the history of other tables.
 4. The commit has a mark for each key (``engines.erasures``). ``executor.commands.purging`` then waits for the files.
 
+PURGE HISTORY plans the same erasure for every key with a matching version, and then takes the present states out of the
+plan. It follows no foreign keys, and records the gaps in ``sql.history.erased_versions``.
+
 In the engine, ``journal_erasing`` takes the marked states out of the journal, and ``history_archive.hiding`` out of all
 reads of the archive. The next save rewrites the volumes that contain them. ``lsm.purging`` makes the layers with the
 keys overdue, and erasure rewrites these (ADR 61).

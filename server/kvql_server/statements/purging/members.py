@@ -17,14 +17,20 @@ from kvql_server.engines.erasures import Erasure
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model.validation import is_head
 from kvql_server.sql.expressions.access_path import Path
-from kvql_server.statements.purging.row_lifetimes import Life, Past
+from kvql_server.statements.purging.row_lifetimes import NOW, Life, Past
 from kvql_server.transaction import Transaction
 
 
 class MemberErasure:
-    """Finds the states of members that go with some lives, and deletes the present ones."""
+    """Finds the states of members that go with some lives, and deletes the present ones.
 
-    def __init__(self, transaction: Transaction, engine: Erasing, past: Past, lives: Iterable[Life]) -> None:
+    With ``keeps_present``, the collections that still exist only lose the earlier states of their members.
+    """
+
+    def __init__(
+        self, transaction: Transaction, engine: Erasing, past: Past, lives: Iterable[Life], *, keeps_present: bool
+    ) -> None:
+        self._keeps_present = keeps_present
         self._transaction = transaction
         self._engine = engine
         self._past = past
@@ -47,12 +53,19 @@ class MemberErasure:
         async for page in self._engine.former(self._storage, past.snapshot.revision, start, end):
             await past.work.turn()
             for key, step in page:
-                self._add(key, step.previous.revision)
+                if self._add(key, step.previous.revision) and self._is_kept(key, step.previous.revision):
+                    self._found[key].transitions.append(step.revision)
         async for page in past.snapshot.scan(self._storage, start, end):
             await past.work.turn()
             for key, entry in page:
-                if self._add(key, entry.revision):  # also the members of a head that has just expired
+                # also the members of a head that has just expired
+                if not self._is_kept(key, entry.revision) and self._add(key, entry.revision):
                     self._transaction.delete(self._storage, key, effect=None)
+
+    def _is_kept(self, key: str, revision: int) -> bool:
+        """Return whether a state belongs to a collection that stays."""
+        lives = self._lives.get(layout.collection_of(key))
+        return self._keeps_present and lives is not None and lives[-1].end == NOW and lives[-1].first <= revision
 
     def _add(self, key: str, revision: int) -> bool:
         """Erase a state if it belongs to one of the lives, and return whether it does."""
@@ -65,6 +78,8 @@ class MemberErasure:
             self._past.work.take(pair_bytes(key, None))
             self._found[key] = Erasure(self._storage, key)
         span = life.first, max(revision, life.last.revision)  # an eviction writes a schedule after the last head
+        if self._is_kept(key, revision):
+            span = revision, revision
         if span not in self._found[key].states[-1:]:
             self._found[key].states.append(span)
         return True

@@ -235,6 +235,16 @@ class Plan:
         if life not in self._beginnings or self._beginnings[life].end < state.end:
             self._beginnings[life] = state
 
+    async def keep_present(self) -> list[Life]:
+        """Let the erased rows keep their present states, for PURGE HISTORY. Return the lives of these rows."""
+        present = [life for life in self.lives if life.end == NOW]
+        for life in present:
+            del self.lives[life]
+            if len(life.states) > 1:
+                self.erase_until(life, life.states[-2])
+        await self._note_arrivals(list(self.lives))
+        return present
+
     # ── the result ────────────────────────────────────────────────────────────────────────────────────────────
 
     def erasures(self) -> list[Erasure]:

@@ -1,9 +1,9 @@
-"""Run the phases of PURGE FROM, also for DRY RUN and EXPLAIN."""
+"""Run the phases of PURGE FROM and PURGE HISTORY FROM, also for DRY RUN and EXPLAIN."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Final
@@ -15,6 +15,7 @@ from kvql.language.names import counted, listed, short, sql_table
 from kvql.printer.words import members_of
 from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import quote
 from kvql_server.catalog import column_history
 from kvql_server.catalog.auth import ADMIN, of_view
 from kvql_server.collections import orphaned_member_cleanup
@@ -28,7 +29,8 @@ from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.batch_function_builder import absent
 from kvql_server.sql.expressions.collection_misuse_notices import MET_SUMMARY
 from kvql_server.sql.expressions.decoding import alternatives
-from kvql_server.sql.history import erased, read_digest_recording, retention
+from kvql_server.sql.history import erased, erased_versions, read_digest_recording, retention
+from kvql_server.sql.scans import pairs
 from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.statements import constraints
 from kvql_server.statements.constraints.row_lookup import Table, table_of
@@ -70,7 +72,7 @@ async def purge(transaction: Transaction, call: Call) -> Result:
         stages = await statement.prepare(closing)
         if request.mode == pb.MODE_EXPLAIN:
             return explained(stages)
-        result = await statement.run()
+        result = await (statement.run_for_history() if request.purge_rows.history else statement.run())
     if request.mode == pb.MODE_EXPLAIN_ANALYZE:
         return with_totals(stages, result.row_count, started)
     return result
@@ -106,6 +108,8 @@ class _Purge:
         command = pb.DeleteRowsCommand(namespace=self._name, where=call.request.purge_rows.where)
         self._present = await Change.of(transaction, call, command, closing)
         self._former = await Change.of(transaction, call, command, closing, of_history=True)
+        if call.request.purge_rows.history:
+            return [*self._former.plan.last.stages(), Stage("purge", f"from the history of namespace {self._name}")]
         return [*self._present.plan.last.stages(), Stage("purge", f"from namespace {self._name}, and from its history")]
 
     async def run(self) -> Result:
@@ -125,6 +129,8 @@ class _Purge:
             await self._check_right(one.past.name)
         result = Result(row_count=len(plan.rows), notices=await self._notices(plans))
         result.notices += await self._copies(plans)
+        if not plan.rows:
+            result.notices += await self._only_earlier_matches(plan.past)
         if plan.past.record.has_collections:
             result.notices += [one for one in await self._about_collections(plan) if one not in result.notices]
         if call.request.mode == pb.MODE_DRY_RUN:
@@ -132,6 +138,37 @@ class _Purge:
             result.rows = [("ERASE", life.key, plan.past.value(life.last), None) for life in gone]
         else:
             await self._mark(plans)
+        return result
+
+    async def run_for_history(self) -> Result:
+        """Erase the earlier values of the keys that match in any version."""
+        transaction = self._transaction
+        plan = await self._plan(self._name)
+        past = plan.past
+        keys = await self._matching_keys(self._versions(past, self._former.plan.scan.path))
+        await self._former.check_names(len(keys), partial(self._versions, past))
+        await past.load(keys)
+        await plan.erase([life for key in keys for life in past.lives(key)])
+        present = await plan.keep_present()
+        states = sorted(plan.states(), key=lambda one: (one[0], one[1].end))
+        gaps: dict[str, list[erased_versions.Gap]] = {}
+        for key, state in states:
+            gaps.setdefault(key, []).append((state.entry.revision, state.end))
+        notices = [] if keys else expressions.notices(self._former.builder)
+        notices += [*_doubts(plan), *await self._remaining_copies([plan]), *await self._copies([plan])]
+        if past.record.has_collections:
+            notices += await self._about_collections(plan)
+        result = Result(row_count=len(gaps), notices=notices)
+        if self._call.request.mode == pb.MODE_DRY_RUN:
+            result.rows = [("ERASE", key, past.value(state.entry), None) for key, state in states]
+            return result
+        await self._mark_states(plan, present)
+        oldest, _ = await self._call.engine.find_oldest(past.storage)
+        for key, of_key in gaps.items():
+            await past.work.turn()
+            await erased_versions.record(transaction, past.storage, key, of_key, oldest)
+        await stored_results.erase(transaction, self._call, [plan])
+        await erased.note(transaction)
         return result
 
     async def _table(self, name: str) -> Table | None:
@@ -189,6 +226,21 @@ class _Purge:
         lives = [life for key in keys for life in past.lives(key)]
         return [life for life in lives if life.end != NOW and (life.key, life.last.revision) in matches]
 
+    async def _matching_keys(self, pages: AsyncIterator[Page]) -> list[str]:
+        keys: set[str] = set()
+        async for page in pages:
+            async for found in self._former.found(page):
+                keys.update([key for key, _ in found.rows(self._former.plan.target.slots)])
+        return sorted(keys)
+
+    async def _versions(self, past: Past, path: Path = FULL) -> AsyncIterator[Page]:
+        """Yield the earlier states, and then the present ones."""
+        async for page in self._states(past, path, only_last=False):
+            yield page
+        async for page in pairs.read(self._transaction, self._name, path):
+            await past.work.turn()
+            yield page
+
     async def _states(self, past: Past, path: Path = FULL, *, only_last: bool = True) -> AsyncIterator[Page]:
         """Yield the states in which rows may have been deleted, or else all earlier states."""
         keep_us, _ = retention.of(past.record, self._call.engine.history_defaults)
@@ -226,27 +278,54 @@ class _Purge:
     async def _mark(self, plans: list[Plan]) -> None:
         transaction = self._transaction
         for plan in plans:
-            erasures = plan.erasures() or [Erasure(plan.past.storage, "")]
-            async for piece in self._call.work.pieces(erasures):
-                # the commit fails if a row has changed or come back meanwhile
-                await transaction.get_many(plan.past.name, [one.key for one in piece if one.key])
-                for erasure in piece:
-                    transaction.delete(SYSTEM_NAMESPACE, erasure.mark)
-            if plan.past.record.has_collections:
-                await self._mark_members(plan)
-            keys = {one.key for one in erasures if one.key}
+            keys = await self._mark_states(plan)
+            gone = {life.key for life in plan.lives}
             if plan.past.name == self._name:  # a transaction may have looked for a key that has no row
-                keys.update(self._present.plan.scan.path.keys or ())
+                named = self._present.plan.scan.path.keys or frozenset()
+                keys.update(named)
+                gone.update([key for key in named - gone if await transaction.get(self._name, key) is None])
+            await erased_versions.forget(transaction, plan.past.storage, gone)
             await read_digest_recording.erase(transaction, plan.past.storage, keys)
         await stored_results.erase(transaction, self._call, plans)
         await erased.note(transaction)
 
-    async def _mark_members(self, plan: Plan) -> None:
-        erasures = await MemberErasure(self._transaction, self._engine, plan.past, plan.lives).erasures()
+    async def _mark_states(self, plan: Plan, kept: Sequence[Life] = ()) -> set[str]:
+        """Write the marks of one table, and return their keys. The lives in ``kept`` keep their present members."""
+        erasures = plan.erasures() or [Erasure(plan.past.storage, "")]
+        async for piece in self._call.work.pieces(erasures):
+            # the commit fails if a row has changed or come back meanwhile
+            await self._transaction.get_many(plan.past.name, [one.key for one in piece if one.key])
+            for erasure in piece:
+                self._transaction.delete(SYSTEM_NAMESPACE, erasure.mark)
+        if plan.past.record.has_collections:
+            await self._mark_members(plan, kept)
+        return {one.key for one in erasures if one.key}
+
+    async def _mark_members(self, plan: Plan, kept: Sequence[Life]) -> None:
+        lives = [*plan.lives, *kept]
+        members = MemberErasure(self._transaction, self._engine, plan.past, lives, keeps_present=bool(kept))
+        erasures = await members.erasures()
         async for piece in self._call.work.pieces(erasures):
             for erasure in piece:
                 self._transaction.delete(SYSTEM_NAMESPACE, erasure.mark)
         await orphaned_member_cleanup.finish(self._transaction, self._call.work)  # while the writes cannot spill
+
+    async def _only_earlier_matches(self, past: Past) -> list[Notice]:
+        """Offer PURGE HISTORY if the condition matches earlier versions, although it has chosen no row."""
+        try:
+            keys = await self._matching_keys(self._states(past, self._former.plan.scan.path, only_last=False))
+        except errors.Error as e:
+            if not e.sqlstate.startswith(("22", "42")):
+                raise
+            return []  # the condition may not fit an earlier value
+        if not keys:
+            return []
+        # The hint names the keys, because the condition may quote a secret.
+        hint = "to erase them and keep the current values, run the statement again as PURGE HISTORY FROM"
+        if len(keys) <= _NAMED_MAX and not past.record.fields:
+            statement = f"PURGE HISTORY FROM {sql_table(self._name)} WHERE key IN ({', '.join(map(quote, keys))})"
+            hint = f"to erase them and keep the current values, run {statement}"
+        return [Notice(f"only earlier values of {counted(len(keys), past.record.item_noun)} match", hint)]
 
     async def _copies(self, plans: list[Plan]) -> list[Notice]:
         """Warn of the materialized views that read the purged tables, also through other views."""
@@ -302,7 +381,7 @@ class _Purge:
         return [absent(path, scope) for path in list(missing.values())[:_NAMED_MAX]]
 
     async def _notices(self, plans: list[Plan]) -> list[Notice]:
-        transaction, call = self._transaction, self._call
+        call = self._call
         notices = self._absent_fields() if plans[0].rows else expressions.notices(self._present.builder)
         is_dry = call.request.mode == pb.MODE_DRY_RUN
         for plan in plans:
@@ -319,6 +398,12 @@ class _Purge:
                     )
                 )
             notices += _doubts(plan)
+        return notices + await self._remaining_copies(plans)
+
+    async def _remaining_copies(self, plans: list[Plan]) -> list[Notice]:
+        """Warn of the dropped tables and the files of repairs, which PURGE doesn't reach."""
+        transaction, call = self._transaction, self._call
+        notices: list[Notice] = []
         names = {plan.past.name for plan in plans}
         dropped = set()
         async for key, one in call.access.dropped(transaction, call.principal):

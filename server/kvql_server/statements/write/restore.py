@@ -204,6 +204,7 @@ class _Restoring:
             if e.sqlstate == errors.COMPACTED:
                 await self._explain_former_table(e, steps)
             raise
+        before.condition = command.where
         if some is not None:
             some.earlier = batches.Earlier(call, self.namespace, self.record, before, some.rest(self.path))
             some.fixed = some.fixed or (before.revision, before.time, transaction.revision)
@@ -310,6 +311,7 @@ class _Restoring:
         """Restore all pairs of the namespace. If the statement has a WHERE clause, restore only the pairs that satisfy
         it."""
         transaction, some, path = self.transaction, self.batches, self.path
+        await before.check_kept(self.namespace, path)  # before any batch commits
         if some is not None and some.earlier is not None:
             path = await some.begin(transaction, self.namespace, path, self.builder, self.call)
             then = some.earlier.pages(some.after)
@@ -328,7 +330,8 @@ class _Restoring:
         if some is not None:
             some.is_last = is_last
         if some is None or not some.pairs:  # otherwise an earlier commit has checked the names
-            await names.check([where], self.count, self.path, before.scan(self.namespace, order="any"))
+            earlier = before.of_storage(transaction.storage(self.namespace))  # erased versions don't matter here
+            await names.check([where], self.count, self.path, earlier.scan(self.namespace, order="any"))
 
     async def _write_all(self, differences: AsyncIterator[_Compared]) -> bool:
         """Restore the pairs that satisfy WHERE, until a batch is full. Return whether all pairs were compared."""

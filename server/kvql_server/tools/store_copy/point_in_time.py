@@ -16,10 +16,12 @@ from msgspec.structs import replace
 
 from kvql.errors import Error
 from kvql.language.full_names import is_temporary
+from kvql.language.names import counted
 from kvql.values import Json, from_micros, parse_past, timestamp_text, to_micros
 from kvql_server.catalog import review_ledger
 from kvql_server.catalog.records import (
     DROPPED,
+    ERASED_VERSIONS,
     NAMESPACE,
     SEQUENCE,
     STORAGE,
@@ -40,6 +42,7 @@ from kvql_server.engines.hashtable.table import ALWAYS
 from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.sql.history import retention
 from kvql_server.sql.history.as_of import describe_period
+from kvql_server.sql.history.erased_versions import is_erased_at
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import MONGODB
 from kvql_server.system.user_limits import MAX_UNREVIEWED_ROWS
@@ -110,6 +113,11 @@ async def write(
         await engine.close()
 
 
+async def _erased_values(newest: base.Snapshot, revision: int) -> int:
+    pages = newest.scan(SYSTEM_NAMESPACE, ERASED_VERSIONS, prefix_end(ERASED_VERSIONS))
+    return sum([is_erased_at(entry, revision) async for page in pages for entry in page.entries])
+
+
 async def _write(
     engine: ManagedEngine,
     folder: str,
@@ -126,6 +134,11 @@ async def _write(
                 f"the history of {', '.join(earlier.lacking.values())} does not go back that far; "
                 "choose a later time, or pass --partial to leave these namespaces empty"
             )
+        if count := await _erased_values(newest, earlier.revision):
+            cause = f"PURGE HISTORY has erased the value that {counted(count, 'key')} had at that point"
+            if not is_partial:
+                raise NoBackup(f"{cause}; choose a later time, or pass --partial to leave these keys out")
+            show(cause)
         show(f"reading revision {earlier.revision}")
         period = engine.history_defaults[0]
         await folder_writer.write(folder, earlier.revision, earlier.time, earlier.storages, earlier.pages(), period)

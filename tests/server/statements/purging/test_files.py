@@ -41,6 +41,39 @@ def test_only_the_files_with_the_row_are_rewritten(folder, monkeypatch):
     assert containing <= gone and len(gone - containing) <= 2, "besides them, only the map and the catalog may go"
 
 
+@pytest.mark.parametrize("save", ["SELECT 1", "VACUUM"])
+def test_purge_history_leaves_only_the_current_values_in_the_files(folder, save):
+    folder('PUT db {"token": "leaked-1"}, other kept-1; CREATE INDEX ON main (token); PUSH list leaked-2, kept-2')
+    for change in ('UPDATE db {"token": "leaked-3"}', 'UPDATE db {"token": "fresh"}', "UPDATE other kept-3; POP list"):
+        folder(f"{save}; {change}")
+    [(before,)] = folder("SELECT min(key.revision) FROM HISTORY OF main WHERE key = 'db'")
+    assert folder.holders("leaked-")
+    folder("PURGE HISTORY FROM main WHERE key IN ('db', 'list')")
+    assert not folder.holders("leaked-")
+    assert folder("SELECT key FROM main WHERE token = 'fresh'") == [("db",)]
+    assert folder("SELECT value FROM MEMBERS OF main") == [("kept-2",)]
+    assert folder("SELECT value FROM HISTORY OF main WHERE key = 'other'") == [("kept-1",), ("kept-3",)]
+    with pytest.raises(kvql.Error, match="erased by PURGE HISTORY"):
+        folder(f"SELECT value FROM main AS OF REVISION {before} WHERE key = 'db'")
+    verify(folder.folder)
+
+
+@pytest.mark.parametrize("purge", ["PURGE FROM people WHERE key = 'annabel'", "DROP NAMESPACE people PURGE; VACUUM"])
+def test_a_later_purge_erases_the_key_that_purge_history_has_recorded(folder, purge):
+    folder("INSERT INTO people VALUES ('annabel', 1); UPDATE people SET value = 2")
+    folder("PURGE HISTORY FROM people WHERE value = 1")
+    folder(purge)
+    assert not folder.holders("annabel")
+
+
+def test_an_undo_can_skip_the_keys_whose_earlier_values_are_erased(folder):
+    folder("PUT db leaked, host a; UPSERT db fresh, host b")
+    revision = folder.con.last_revision
+    folder("PURGE HISTORY FROM main WHERE key = 'db'")
+    folder(f"RESTORE REVISION {revision} ON CONFLICT DO NOTHING")
+    assert folder("SELECT key, value FROM main") == [("db", "fresh"), ("host", "a")]
+
+
 @pytest.mark.checkpoints
 def test_an_engine_that_cannot_erase_refuses():
     run = OnDisk(Disk(), with_checkpoints)

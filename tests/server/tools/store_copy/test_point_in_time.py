@@ -83,6 +83,15 @@ def test_a_history_that_is_too_short_is_named(shop: kvql.Connection, tmp_path: P
         assert rows(copy, "SELECT * FROM quiet") == [] and len(rows(copy, "SELECT * FROM people")) == 2
 
 
+def test_a_value_that_purge_history_has_erased_is_not_taken_for_a_missing_key(tmp_path: Path) -> None:
+    with kvql.connect(tmp_path / "vault", autocommit=True) as vault:
+        vault.execute("PUT db leaked")
+        command = "backup", tmp_path / "vault", tmp_path / "copy", "--as-of", vault.last_revision
+        vault.executescript("UPDATE db fresh; PURGE HISTORY FROM main WHERE key = 'db'")
+    done = run(*command)
+    assert done.exit_code == 1 and "PURGE HISTORY has erased" in done.output
+
+
 def test_a_purged_table_does_not_come_back(shop: kvql.Connection, tmp_path: Path) -> None:
     revision = revision_of(shop)
     shop.execute("DROP NAMESPACE cards PURGE")

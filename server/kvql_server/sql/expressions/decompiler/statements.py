@@ -109,7 +109,8 @@ class Decompiler:
                 message = request.assertion.message
                 return ast.Assert(self.tree(request.assertion.condition), ast.Literal(message) if message else None)
             case "purge_rows" if is_shown:
-                return ast.PurgeRows(self._table(request.purge_rows.namespace), self.tree(request.purge_rows.where))
+                purge = request.purge_rows
+                return ast.PurgeRows(self._table(purge.namespace), self.tree(purge.where), history=purge.history)
             case "truncate" if is_shown:
                 return self._truncate(request.truncate)
             case "restore" if is_shown:

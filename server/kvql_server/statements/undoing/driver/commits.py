@@ -23,7 +23,7 @@ from kvql_server.model import commit_statement_format
 from kvql_server.model.sameness import is_same_value
 from kvql_server.request.context import Call
 from kvql_server.request.running_request import PIECE_ROWS
-from kvql_server.sql.history import erased, retention
+from kvql_server.sql.history import erased, erased_versions, retention
 from kvql_server.statements.show_history.undone import Reverted
 from kvql_server.statements.undoing.catalog import catalogs
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id, Relation, Sides
@@ -293,6 +293,8 @@ class Commits:
                     is_written = True
                     self.updated[storage] += commit.updated
                     self._erased += commit.erased
+                    if commit.erased:
+                        await erased_versions.check_undo(self.transaction, self.call, storage, commit.revision)
                     self.has_undo |= commit_statement_format.UNDO_RECORD in commit.meta.statements
                     if storage == SYSTEM_NAMESPACE:
                         self.definers[commit.revision] = commit.meta.statements
