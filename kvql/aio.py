@@ -101,6 +101,7 @@ class Connection(AsyncConnection):
         other.row_factory = self.row_factory
         other._places = self._places
         other._guarded = self._guarded
+        other._absent = self._absent
         other._client.claims = self._client.claims
         return other
 
@@ -131,6 +132,8 @@ class Connection(AsyncConnection):
             self._check_covered(statement)
         if type(statement) is not str or _SEQUENCE_WORDS.search(statement):
             _refuse_session_values(self._client.read(statement)[0])
+        if self._absent:
+            await self._create_absent(statement)
         if self._client.is_ready and type(statement) is str and timeout is None and key is None:
             done = self._client.repeat(statement, parameters)
             if done is not None:
@@ -182,6 +185,7 @@ class Connection(AsyncConnection):
     def _on_lane(self, client: AsyncClient) -> AsyncConnection:
         connection = AsyncConnection(client, autocommit=True)
         connection._guarded = self._guarded
+        connection._absent = self._absent
         return connection
 
     async def _run_rows(self, statement: str | ast.Statement, rows: Iterable[Given], timeout: float | None) -> Tally:
@@ -201,6 +205,7 @@ class Connection(AsyncConnection):
         return Attempts(self._begin_in_lane, retries=retries, read_only=read_only)
 
     async def _begin_in_lane(self, statement: ast.Begin) -> tuple[Transaction, None]:
+        absent = dict(self._absent)
         client = AsyncClient(self._shared, self.namespace, self._client.claims)
         try:
             await client.run(statement)
@@ -209,6 +214,8 @@ class Connection(AsyncConnection):
             raise
         transaction = Transaction(client)
         transaction._places = self._places
+        transaction._absent = self._absent
+        transaction._absent_in_transaction = absent
         if self.row_factory is not None:
             transaction.row_factory = self.row_factory
         return transaction, None
@@ -263,6 +270,8 @@ class Transaction(AsyncConnection):
         self._check_open()
         if self._guarded:
             self._check_covered(parsed)
+        if self._absent_in_transaction:
+            await self._create_absent(parsed)
         ends = ends_transaction(parsed)
         self._ending |= ends
         answered = False

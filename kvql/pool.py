@@ -94,6 +94,8 @@ class ConnectionPool:
         self._marker = frozenset([object()])
         self._places = self._marker | self._parsed.addresses
         """See ``open_blocks`` for these two."""
+        self._absent: dict[str, str] = {}
+        """See ``absent_namespaces``."""
         self._autocommit = autocommit
         self._min_size = min_size
         self._max_size = max_size
@@ -140,11 +142,13 @@ class ConnectionPool:
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle the arguments. The copy connects at its first use, because an error in ``loads`` would hang a pool of
         processes."""
-        return partial(ConnectionPool, **self._options_for_copy()), (self._target,)
+        return partial(ConnectionPool, **self._options_for_copy()), (self._target,), {"_absent": dict(self._absent)}
 
     def _copy(self, namespace: str) -> ConnectionPool:
         """Return a separate pool for another namespace, which connects at its first use."""
-        return ConnectionPool(self._target, **self._options_for_copy() | {"namespace": namespace})
+        pool = ConnectionPool(self._target, **self._options_for_copy() | {"namespace": namespace})
+        pool._absent.update(self._absent)
+        return pool
 
     def _options_for_copy(self) -> dict[str, Any]:
         self._check_open()
@@ -167,6 +171,7 @@ class ConnectionPool:
     def _adopt(self, connection: Connection) -> Connection:
         connection._is_managed = True
         connection._places = self._places
+        connection._absent = self._absent
         return connection
 
     def _open_remote(self, group: Group, timeout: float, gives_up: Callable[[], bool] | None) -> Connection:

@@ -88,6 +88,9 @@ class AsyncConnection:
         self._client = client
         self._autocommit = autocommit
         self._first_claims = client.claims
+        self._absent: dict[str, str] = {}
+        self._absent_in_transaction: dict[str, str] = {}
+        """See ``absent_namespaces`` for these two."""
         self._savepoints = 0
         """Number of savepoints that the method ``transaction`` has set. It makes the name of each savepoint unique."""
 
@@ -309,6 +312,8 @@ class AsyncConnection:
         is_stranger = self._exclusive_block is not None and self._exclusive_block not in BLOCKS.get()
         if is_stranger or ((self._guarded or self._has_met_generator) and BLOCKS.get()):
             self._check_covered(statement)
+        if self._absent or self._absent_in_transaction:
+            await self._create_absent(statement)
         if self._autocommit or client.transaction_state != "none":
             return await client.run(statement, parameters, timeout, key=key)
         self._check_open()
@@ -318,6 +323,11 @@ class AsyncConnection:
             client.check(parsed, parameters, source)
             await self._kvql_ensure_begun(_BEGIN, timeout)
         return await client.run(parsed, parameters, timeout, source, key)
+
+    async def _create_absent(self, statement: str | ast.Statement | None = None) -> None:
+        from kvql._async import absent_namespaces  # most programs never need it
+
+        await absent_namespaces.before(self, statement)
 
     def _check_covered(self, statement: str | ast.Statement | None = None) -> None:
         """Refuse a write that doesn't belong in an open block. Without ``statement``, the caller is about to write."""
@@ -402,6 +412,8 @@ class AsyncConnection:
                 source=source,
             )
         rows = parameter_sets(parsed, rows)
+        if self._absent or self._absent_in_transaction:
+            await self._create_absent(parsed)
         if not self._autocommit:
             await self._kvql_ensure_begun(_BEGIN, timeout)
         carry_on = client.transaction_state == "none"
@@ -558,6 +570,8 @@ class AsyncConnection:
                 return self, None
             await self.commit()
         if self.transaction_state == "none":
+            if self._absent or self._absent_in_transaction:
+                self._absent_in_transaction = dict(self._absent)
             try:
                 if await self._kvql_ensure_begun(statement, is_block=True):
                     return self, None

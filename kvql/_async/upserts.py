@@ -33,6 +33,8 @@ async def upsert_all(
         await connection.executemany(*_singly(rows, ttl))
         return
     connection._check_open()
+    if rows and connection._absent:
+        await connection._create_absent()
     with connection._for_script() as own:
         await _Upserts(own._client, rows, ttl).write()
 

@@ -89,6 +89,9 @@ class Connection:
         self._client = client
         self._autocommit = autocommit
         self._first_claims = client.claims
+        self._absent: dict[str, str] = {}
+        self._absent_in_transaction: dict[str, str] = {}
+        """See ``absent_namespaces`` for these two."""
         self._savepoints = 0
         """Number of savepoints that the method ``transaction`` has set. It makes the name of each savepoint unique."""
 
@@ -310,6 +313,8 @@ class Connection:
         is_stranger = self._exclusive_block is not None and self._exclusive_block not in BLOCKS.get()
         if is_stranger or ((self._guarded or self._has_met_generator) and BLOCKS.get()):
             self._check_covered(statement)
+        if self._absent or self._absent_in_transaction:
+            self._create_absent(statement)
         if self._autocommit or client.transaction_state != "none":
             return client.run(statement, parameters, timeout, key=key)
         self._check_open()
@@ -319,6 +324,11 @@ class Connection:
             client.check(parsed, parameters, source)
             self._kvql_ensure_begun(_BEGIN, timeout)
         return client.run(parsed, parameters, timeout, source, key)
+
+    def _create_absent(self, statement: str | ast.Statement | None = None) -> None:
+        from kvql._sync import absent_namespaces  # most programs never need it
+
+        absent_namespaces.before(self, statement)
 
     def _check_covered(self, statement: str | ast.Statement | None = None) -> None:
         """Refuse a write that doesn't belong in an open block. Without ``statement``, the caller is about to write."""
@@ -401,6 +411,8 @@ class Connection:
                 source=source,
             )
         rows = parameter_sets(parsed, rows)
+        if self._absent or self._absent_in_transaction:
+            self._create_absent(parsed)
         if not self._autocommit:
             self._kvql_ensure_begun(_BEGIN, timeout)
         carry_on = client.transaction_state == "none"
@@ -557,6 +569,8 @@ class Connection:
                 return self, None
             self.commit()
         if self.transaction_state == "none":
+            if self._absent or self._absent_in_transaction:
+                self._absent_in_transaction = dict(self._absent)
             try:
                 if self._kvql_ensure_begun(statement, is_block=True):
                     return self, None

@@ -32,6 +32,8 @@ def upsert_all(connection: Connection, rows: Sequence[tuple[str, Any]], ttl: tim
         connection.executemany(*_singly(rows, ttl))
         return
     connection._check_open()
+    if rows and connection._absent:
+        connection._create_absent()
     with connection._for_script() as own:
         _Upserts(own._client, rows, ttl).write()
 

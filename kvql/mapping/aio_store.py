@@ -91,7 +91,8 @@ class Store(AsyncPairs[V, K]):
     ) -> Store[Any, Any]:
         """Return a dict for another namespace of the same store, as ``kvql.Store.open`` does.
 
-        You don't need to await this method. The namespace is created on first use, or when you await the result.
+        You don't need to await this method. In embedded mode, the namespace is created on first use, or when you await
+        the result. On a server, it is created at the first write.
         """
         coding = coding_for(type, encoder, decoder, pickle=pickle, floats=floats)
         self._kvql_backend.check_open()

@@ -9,13 +9,13 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from datetime import datetime, timedelta
 from decimal import Decimal
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast, overload
 
 from kvql import ast, errors
 from kvql._async.connection import AsyncConnection
 from kvql._async.cursor import AsyncCursor, warn
 from kvql._async.transaction import AsyncAttempts
-from kvql.client.open_blocks import outside_blocks
 from kvql.client.parse_cache import GET, GET_TEXT
 from kvql.client.rows import Row, as_python
 from kvql.compiler import Given
@@ -60,7 +60,6 @@ PAGE_ROWS: Final = 500
 _PAGE_BYTES: Final = 16 << 20
 _RETRIES: Final = 100
 """How often an operation that reads and then writes a pair is repeated after a conflict."""
-_MAY_NOT_CREATE: Final = (errors.PERMISSION_DENIED, errors.READ_ONLY, errors.NOT_SUPPORTED)
 _ON_CONFLICT: Final = ("keep later", "merge", "do nothing", "do update")
 _REMOVALS: Final = ("DELETE", "EXPIRE")
 _ADD: Final = "INSERT ({0}, {1}) VALUES (?, ?) ON CONFLICT DO NOTHING RETURNING {2}"
@@ -123,10 +122,18 @@ class AsyncPairs(ABC, OfTypes[V, K]):
     ) -> list[Row]:
         """Run a statement that the user has not written, and that errors therefore do not show."""
         try:
+            if connection._absent or connection._absent_in_transaction:
+                fetch = partial(_fetch, connection, statement, parameters, keeps_json)
+                return await self.__if_present(connection, fetch)
             return await _fetch(connection, statement, parameters, keeps_json)
         except errors.Error as e:
             explain(e, list(parameters or ()), is_encoded=bool(self._value_encoding))
             raise
+
+    async def __if_present(self, connection: AsyncConnection, fetch: Callable[[], Awaitable[list[Row]]]) -> list[Row]:
+        from kvql._async import absent_namespaces
+
+        return await absent_namespaces.rows_if_present(connection, self._namespace, fetch)
 
     @abstractmethod
     async def _waiting_rows(self, statement: str, parameters: Given) -> list[Row]:
@@ -138,27 +145,50 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         await self._call(self._kvql_prepare_on, writes=False)
 
     async def _kvql_prepare_on(self, connection: AsyncConnection) -> bool:
-        """Create the namespace if the user may do so, and adapt ``type=`` to it. Return False to be called again."""
+        """Create the namespace if the user may do so, and adapt ``type=`` to it. Return False to be called again.
+
+        On a server, the namespace is only created by the first write.
+        """
         self.__was_plain = await _is_plain_namespace(connection, self._namespace)
         if self.__was_plain:
             return True
-        is_settled = await _create(connection, self.__creation())
+        is_settled = True
+        if connection._client.is_local:
+            is_settled = await _create(connection, self.__creation())
+        else:
+            from kvql._async import absent_namespaces
+
+            await absent_namespaces.note(connection, self._namespace, self.__creation())
         if self._kvql_coding_for(None).converter is not None:
             self.__was_plain = await _is_plain_namespace(connection, self._namespace)
             if not self.__was_plain:
                 self._kvql_adapt_to(await _declared_columns(connection, self._name))
         return is_settled
 
+    async def _kvql_read_columns(self) -> tuple[tuple[str, TableColumn], ...]:
+        return await self._call(_declared_columns, self._name, writes=False)
+
     async def _kvql_set_value_limit(self, size: int | None) -> None:
         """Set the namespace's ``max_value_bytes`` option, unless it already has this value."""
         if size is not None:
-            await self._call(_set_value_limit, self._name, size, writes=False)
+            await self._call(self.__set_value_limit, size, writes=False)
 
-    def __creation(self) -> str:
+    async def __set_value_limit(self, connection: AsyncConnection, size: int) -> None:
+        if self._namespace in connection._absent:
+            connection._absent[self._namespace] = self.__creation(size)
+            return
+        rows = await _fetch(connection, f"DESCRIBE {self._name}", ())
+        settings = {name: value for kind, name, value in rows if kind == "setting"}
+        if settings.get("max_value_bytes") != str(size):
+            await _create(connection, f"ALTER NAMESPACE {self._name} SET (max_value_bytes = {size})")
+
+    def __creation(self, max_value_bytes: int | None = None) -> str:
         """Return the statement that creates the namespace."""
         # a table without columns is a namespace, too, and its name may contain `_`
         kind = "TABLE" if "_" in self._namespace else "NAMESPACE"
-        limit = f", max_value_bytes = {LARGE_VALUE_BYTES_MAX}" if self._value_encoding == PICKLE else ""
+        if max_value_bytes is None and self._value_encoding == PICKLE:
+            max_value_bytes = LARGE_VALUE_BYTES_MAX
+        limit = "" if max_value_bytes is None else f", max_value_bytes = {max_value_bytes}"
         return f"CREATE {kind} IF NOT EXISTS {self._name} WITH (keys = 'text'{limit})"
 
     def _kvql_adapt_to(self, columns: tuple[tuple[str, TableColumn], ...], holder: Holder = Holder.PAIR) -> None:
@@ -499,7 +529,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
             rows = await self._rows("COUNT LIKE ?", [pattern_of(prefix)], writes=False)
         else:
             rows = await self._rows("COUNT", writes=False)
-        return int(rows[0][0])
+        return int(rows[0][0]) if rows else 0
 
     def find(
         self,
@@ -635,6 +665,13 @@ class AsyncPairs(ABC, OfTypes[V, K]):
                 later += f" AND key.created_at <= {name}"
 
     async def __fetch_found(
+        self, connection: AsyncConnection, statement: str, parameters: Given, is_sorted: bool
+    ) -> list[Row]:
+        fetch = partial(self.__run_find, connection, statement, parameters, is_sorted)
+        may_be_absent = connection._absent or connection._absent_in_transaction
+        return await (self.__if_present(connection, fetch) if may_be_absent else fetch())
+
+    async def __run_find(
         self, connection: AsyncConnection, statement: str, parameters: Given, is_sorted: bool
     ) -> list[Row]:
         """Run a query of ``find``. Refuse it if it needs a field that only has a default computed by the class."""
@@ -829,31 +866,16 @@ def _warn_of_absent_fields(notices: Iterable[Notice]) -> None:
 
 async def _create(connection: AsyncConnection, statement: str) -> bool:
     """Run a CREATE statement if the user may do so. Return False if a read-only transaction prevents it for now."""
-    is_in_transaction = connection.transaction_state != "none"
-    last_commit = connection._client._lane.last_commit
-    unchanged_at = last_commit.unchanged_at
+    from kvql._async import absent_namespaces
+
     try:
-        with outside_blocks():
-            if is_in_transaction:
-                async with connection.transaction():  # a refusal must not abort the caller's transaction
-                    await connection.execute(statement)
-            else:
-                await connection.execute(statement)
+        await absent_namespaces.run_alone(connection, statement)
     except errors.Error as e:
-        if e.sqlstate not in _MAY_NOT_CREATE:
+        if e.sqlstate not in absent_namespaces.MAY_NOT_CREATE:
             explain(e, (), is_encoded=True)
             raise
-        return not (is_in_transaction and e.sqlstate == errors.READ_ONLY)
-    finally:
-        last_commit.unchanged_at = unchanged_at  # this isn't one of the program's writes
+        return not (connection.transaction_state != "none" and e.sqlstate == errors.READ_ONLY)
     return True
-
-
-async def _set_value_limit(connection: AsyncConnection, quoted_name: str, size: int) -> None:
-    rows = await _fetch(connection, f"DESCRIBE {quoted_name}", ())
-    settings = {name: value for kind, name, value in rows if kind == "setting"}
-    if settings.get("max_value_bytes") != str(size):
-        await _create(connection, f"ALTER NAMESPACE {quoted_name} SET (max_value_bytes = {size})")
 
 
 async def _is_plain_namespace(connection: AsyncConnection, name: str) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from datetime import timedelta
 from typing import Any, TypedDict
@@ -32,7 +33,7 @@ class CacheOptions(AioOptions, PoolOptions, total=False):
 
 
 class OpenOptions(CacheOptions, total=False):
-    replica: bool
+    replica: bool | str | os.PathLike[str]
     max_stale: float | timedelta | None
     max_bytes: int
 

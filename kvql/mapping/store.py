@@ -26,7 +26,7 @@ from kvql.dbapi import Attempts, Connection
 from kvql.hosts import greenlets, signals
 from kvql.language.names import in_quotes
 from kvql.mapping.backend import Backend
-from kvql.mapping.coding import coding_for
+from kvql.mapping.coding import Coding, TableColumn, coding_for
 from kvql.mapping.options import OpenOptions, ValueOptions, no_effect, refuse_unused, take_value_limit
 from kvql.mapping.pairs import Pairs
 from kvql.mapping.values import MISSING, Coder, K, V, checked_namespace, checked_prefix, unchanged
@@ -81,15 +81,16 @@ def open(
     encoder: Coder | None = None,
     decoder: Coder | None = None,
     floats: bool = False,
-    replica: bool = False,
+    replica: bool | str | os.PathLike[str] = False,
     max_stale: float | timedelta | None = None,
     max_bytes: int = MAX_BYTES,
     **options: Any,
 ) -> Store[Any, Any]:
     """Open a namespace as a dictionary. ``target`` is a folder, a server URL or ``:memory:``.
 
-    The namespace defaults to ``main``. If it doesn't exist, it is created with ``keys = 'text'``. Any other ``options``
-    are passed to ``ConnectionPool``.
+    The namespace defaults to ``main``. If it doesn't exist, it is created with ``keys = 'text'``. On a server, that
+    only happens at the first write, and the dict is empty until then. Any other ``options`` are passed to
+    ``ConnectionPool``.
 
     **Values.** A value comes back equal, or is rejected (22023). By default, you can store None, booleans, numbers,
     strings, bytes, timezone-aware datetimes, and anything that fits in JSON. Tuples come back as lists.
@@ -136,15 +137,19 @@ def open(
     no effect in embedded mode. Reads raise an error (08006) if the copy is older than ``max_stale``, which is a number
     of seconds or a ``timedelta``, and should be at least one second. ``max_bytes`` limits the size of the copy, and
     defaults to 256 MiB. Each pair counts as 400 bytes plus the length of its key and value. Above the limit, ``open``
-    and reads raise an error (53400). Reloading the copy temporarily doubles the memory that it uses.
+    and reads raise an error (53400). Reloading the copy temporarily doubles the memory that it uses. The namespace
+    must already exist (3F000).
+
+    To be able to start while the server is down, pass the path of a cache file instead of True, as in
+    ``replica="./flags.cache"``. The replica saves each state there, and ``max_stale`` also limits the file's age.
     """
     if options.get("writeback"):  # libraries pass it to ``shelve.open``, and would lose changes without it
         raise TypeError(
             "kvql.open() got an unexpected keyword argument 'writeback'; to change values in place, "
             "use shelve.Shelf(kvql.open(folder, any_keys=True), writeback=True)"
         )
-    limits = checked_options(max_stale, max_bytes)
-    coding_for(type, encoder, decoder, pickle=pickle, floats=floats)  # fail before a folder is created
+    limits = checked_options(max_stale, max_bytes, replica)
+    coding = coding_for(type, encoder, decoder, pickle=pickle, floats=floats)  # fail before a folder is created
     if not replica and max_bytes != MAX_BYTES:
         raise no_effect("max_bytes", "without replica=True; to limit the data, use kvql.Cache")
     if not replica and max_stale is not None:
@@ -154,8 +159,13 @@ def open(
         options.setdefault("max_size", 1)
     refuse_unused(parse_target(target), options)
     max_value_bytes = take_value_limit(parse_target(target), options)
+    has_replica = replica and parse_target(target).remote
+    if has_replica and limits.cache is not None:
+        options["min_size"] = 0  # the server may be down
     with options_of("kvql.open", options):
         pool = ConnectionPool(target, namespace=namespace, autocommit=True, **options)
+    if has_replica:
+        return _open_replica(pool, namespace, coding, any_keys, limits, max_value_bytes)
     try:
         store: Store[Any] = Store(
             pool,
@@ -171,12 +181,26 @@ def open(
     except BaseException:
         pool.close()
         raise
-    if replica and parse_target(target).remote:
-        try:
-            store._add_replica(limits).open()
-        except BaseException:
-            store.close()
-            raise
+    return store
+
+
+def _open_replica(
+    pool: ConnectionPool, namespace: str, coding: Coding, any_keys: bool, limits: Options, max_value_bytes: int | None
+) -> Store[Any, Any]:
+    """Open a dict for an existing namespace. With a cache file, this doesn't need the server."""
+    store: Store[Any, Any] = Store.__new__(Store)
+    store._set_coding(coding.encoding, any_keys)
+    store._set_up(pool, namespace, coding.encode, coding.decode)
+    try:
+        replica = store._add_replica(limits)
+        replica.open()
+        columns = () if coding.converter is None else replica.table_columns(store._kvql_read_columns)
+        store._kvql_adapt_to(tuple((name, TableColumn(*column)) for name, column in columns))
+        if not replica.is_offline:
+            store._kvql_set_value_limit(max_value_bytes)
+    except BaseException:
+        store.close()
+        raise
     return store
 
 
@@ -332,7 +356,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         decoder: Coder | None = None,
         floats: bool = False,
     ) -> Store[Any, Any]:
-        """Return a dict for another namespace of the same store, creating the namespace if necessary.
+        """Return a dict for another namespace of the same store, which is created as it is by ``kvql.open``.
 
         The two dicts and their queues share connections and transactions, so a transaction on either one covers both.
         The options for keys and values are those of ``kvql.open``, and none is inherited from this dict. The result is
@@ -571,8 +595,9 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         try:
             if self._replica is None:
                 with self._kvql_backend.connection(writes=False) as connection:
+                    start = self._newest_revision() if self._namespace in connection._absent else None
                     client = connection._client.sibling()
-                self._own(Notices(self._pool, client, listeners))
+                self._own(Notices(self._pool, client, listeners, start))
         except BaseException:
             listeners.stop()
             raise

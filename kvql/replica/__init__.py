@@ -2,7 +2,7 @@
 
 Start with ``copies``, which holds the pairs, and ``feed``, which applies the server's commits to them. The gateway runs
 both in its event loop. For ``kvql.open(url, replica=True)``, ``local_reads`` runs them in a thread and decides whether
-a read may use the copy, and ``pairs`` decodes the values.
+a read may use the copy, and ``pairs`` decodes the values. ``cache_file`` saves the copy for a start without a server.
 
 ``listeners`` calls the ``Store.on_change`` callbacks, in another thread. ``threads`` restarts both kinds of thread
 after a fork, and ``one_state`` gives ``dict(store)`` a consistent view.

@@ -121,6 +121,12 @@ class Copy(Generic[P]):
         if not self._in_place:
             self._grow(-self.size)
 
+    def start_from(self, pairs: dict[str, P]) -> None:
+        """Show these pairs until the first load has finished."""
+        self.pairs = pairs
+        self.first_expiry_us = -math.inf
+        self.complete = True
+
     def apply(self, events: Iterable[PairEvent]) -> bool:
         """Take in pairs that are being loaded, or whole commits. Return whether the copy has just been loaded. Raises
         Full if there is not enough memory; then call ``clear``."""

@@ -110,19 +110,23 @@ class Listeners:
 class Notices:
     """Finds the changes of a store without a replica, by a watch in a thread."""
 
-    def __init__(self, pool: ConnectionPool, client: Client, listeners: Listeners) -> None:
-        """Begin to watch with ``client``, which this object closes. A forked child gets another one from ``pool``."""
+    def __init__(self, pool: ConnectionPool, client: Client, listeners: Listeners, start: int | None = None) -> None:
+        """Begin to watch with ``client``, which this object closes. A forked child gets another one from ``pool``.
+
+        If the namespace may not exist yet, ``start`` is the current revision. The watch then begins there once it does.
+        """
+        self._start = start
         self._pool = pool
         self._namespace = client.namespace
         self._listeners = listeners
         self.lock = threading.RLock()
         self._is_stopped = False
         try:
-            watch = self._watch(client, None)
+            watch = self._watch(client, None) if start is None else None
         except BaseException:
             client.close()
             raise
-        self._position = watch.position
+        self._position = None if watch is None else watch.position
         """The position after the last change that was passed on, or None if changes were missed."""
         self._revision = 0
         threads.start(self, lambda: self._run(client, watch), "kvql watch")
@@ -135,10 +139,12 @@ class Notices:
     def stop(self) -> None:
         self._is_stopped = True
 
-    @staticmethod
-    def _watch(client: Client, position: str | None) -> Events:
-        watch = client.watch_keys(position)
+    def _watch(self, client: Client, position: str | None) -> Events:
+        watch = client.watch_keys(position, self._start)
         watch.open()
+        if self._start is not None:
+            self._position = watch.position
+            self._start = None
         return watch
 
     def _run(self, client: Client | None, watch: Events | None) -> None:
@@ -179,5 +185,7 @@ class Notices:
         elif error.sqlstate in (errors.COMPACTED, errors.INVALID, errors.NO_SUCH_NAMESPACE) and self._position:
             self._position = None
             self._listeners.put(self._revision, (), reloaded=True)
+        elif error.sqlstate in (errors.COMPACTED, errors.INVALID) and self._start is not None:
+            self._start = None  # the next watch reports ``reloaded``
         else:
             time.sleep(_RETRY_S)

@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import copy
+import errno
 import math
 import threading
-from collections.abc import Callable
-from time import monotonic
+from collections.abc import Callable, Sequence
+from time import monotonic, thread_time
 from typing import Any, Final, TypeVar
 
 from kvql import errors
@@ -21,6 +22,7 @@ from kvql.errors import Error, ReplicaWarning
 from kvql.hosts import process
 from kvql.hosts.process import SAME
 from kvql.replica import threads
+from kvql.replica.cache_file import CacheFile, Saved
 from kvql.replica.copies import Copy, Full, Memory, ServerClock
 from kvql.replica.feed import Feed
 from kvql.replica.listeners import LOG, Listeners
@@ -48,13 +50,22 @@ _PAUSES_S: Final = {
 """The answers of a server after which there is no copy. Each has the first pause, its factor, and the longest pause."""
 _FULL_PAUSES_S: Final = (0.5, 2, 30.0)
 _BUSY_S: Final = 1.0
+_CACHE_AFTER_S: Final = 5.0
+"""How long the first load waits for a silent server before it uses the cache file."""
+_CHEAP_SAVE_S: Final = 0.02
+"""If saving takes more CPU time than this, commits are saved together, so that it takes a tenth of the time at most."""
 
 
 class Replica:
     """The copy of one namespace, and its state. Methods that read return None if the server must answer instead."""
 
-    def __init__(self, access: Access, namespace: str, options: Options) -> None:
+    def __init__(self, access: Access, namespace: str, options: Options, cached_prefix: str = "") -> None:
         self._access = access
+        self._file = None if options.cache is None else CacheFile(options.cache, access, namespace, cached_prefix)
+        self._is_unsaved = False
+        """Whether the copy has changed since it was saved in the cache file."""
+        self._save_at_s = 0.0
+        self._save_error: OSError | None = None
         self._namespace = namespace
         self.options: Final = options
         self.listeners: Listeners | None = None
@@ -152,6 +163,10 @@ class Replica:
         return self._revision
 
     @property
+    def is_offline(self) -> bool:
+        return self._outage is not None
+
+    @property
     def _asks_server(self) -> bool:
         """Whether the store was closed, or the namespace is of a kind that has no copy."""
         failure = self._failure
@@ -199,12 +214,14 @@ class Replica:
     # ── waiting for the server ────────────────────────────────────────────────────────────────────────────────────
 
     def open(self) -> None:
-        """Load the copy. Raise the error if that fails, unless the namespace may only be missing for now."""
+        """Load the copy, and raise the error if that fails."""
         self.load()
         with self.lock:
-            failure = self._failure
-            if failure is not None and failure.sqlstate != errors.NO_SUCH_NAMESPACE and not self._asks_server:
-                raise copy.copy(failure)
+            if self._failure is not None and not self._asks_server:
+                raise copy.copy(self._failure)
+            # a wrong path must not go unnoticed until the next outage, but a full disk needn't stop the program
+            if (error := self._save_error) is not None and error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise errors.error(errors.NO_SUCH_FILE, self._cannot_save(error))
 
     def load(self) -> None:
         """Start the thread and wait for an answer of the server, unless the copy is being followed."""
@@ -215,12 +232,17 @@ class Replica:
             return
         with self.lock:
             if not self._is_started:
+                if self._file is not None:
+                    self._file.check_path()
                 self._is_started = True
                 threads.start(self, self._run, f"kvql replica of {self._namespace}")
-        is_answered = self._wait_for_server(insists=False) if process.may_have_threads() else self._poll()
+        is_first = not has_answer
+        is_answered = (
+            self._wait_for_server(insists=False, is_first=is_first) if process.may_have_threads() else self._poll()
+        )
         self._is_behind = False
-        if not is_answered and not has_answer:
-            raise copy.copy(self._outage or errors.error(errors.CONNECTION_LOST, "the server is not responding"))
+        if not is_answered and is_first:
+            self._start_offline()
 
     def _poll(self) -> bool:
         """Catch up with the server in the caller's thread. Return false if the attempt fails."""
@@ -280,15 +302,16 @@ class Replica:
             )
             self._update_calm()
 
-    def _wait_for_server(self, *, insists: bool) -> bool:
+    def _wait_for_server(self, *, insists: bool, is_first: bool = False) -> bool:
         """Wait until the copy has all commits up to now, or the server has refused it. Return false after one attempt
         that fails; or, if the caller ``insists``, after as long a time as a write waits."""
         began_s = monotonic()
+        has_file = is_first and self._file is not None and self._file.exists()
         with self.lock:
             number = self._asked = self._asked + 1
             self._call_soon(self._hurry)
             while self._answered < number and not self._is_stopped:
-                patience_s = repeats.RETURN_S + self._feed.slow_load_s
+                patience_s = (_CACHE_AFTER_S if has_file else repeats.RETURN_S) + self._feed.slow_load_s
                 is_given_up = monotonic() - max(began_s, self._feed.heard_s) > patience_s
                 if is_given_up or (self._tried >= number and not insists):
                     return False
@@ -305,6 +328,71 @@ class Replica:
             self._feed.hurry()
             self._wake.set()
 
+    # ── the cache file ────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _start_offline(self) -> None:
+        """Start from the cache file, or raise the error that keeps the copy from loading."""
+        with self.lock:
+            if self._fresh_s > -math.inf:  # the server has just answered after all
+                return
+            outage = self._outage or errors.error(errors.CONNECTION_LOST, "the server is not responding")
+            error = copy.copy(outage)
+            saved = self._file.load() if self._file is not None and self._copy.is_loading else None
+            if saved is None:
+                raise error
+            if saved.age_s > self.options.max_stale_s:
+                error.hint = (
+                    f"the cache file {self.options.cache} is {saved.age_s:.1f} s old, "
+                    f"and max_stale is {self.options.max_stale_s:g} s"
+                )
+                raise error
+            self._copy.start_from(saved.pairs)
+            self._clock.report(int(saved.now_us), monotonic())
+            self._store = saved.store
+            self._revision = saved.revision
+            self._fresh_s = monotonic() - saved.age_s
+            self._outage = outage
+            self._update_calm()
+
+    def table_columns(self, read: Callable[[], Sequence[Any]]) -> Sequence[Any]:
+        """Return the result of ``read``, and keep it in the cache file. During an outage, return the saved one."""
+        if self._file is None:
+            return read()
+        if not self.is_offline:
+            self._file.columns = list(read())
+            with self.lock:
+                self._is_unsaved = True
+                self._save()
+        return self._file.columns
+
+    def _save(self) -> None:
+        """Bring the cache file up to date. The lock is held."""
+        if self._file is None or not self._copy.complete or self._fresh_s == -math.inf:
+            return
+        age_s = max(monotonic() - self._fresh_s, 0.0)
+        if not self._is_unsaved and self._file.confirm(age_s):
+            return
+        began_s = thread_time()
+        try:
+            self._file.save(Saved(self._copy.pairs, self._store, self._revision, age_s, self._clock.now()))
+        except OSError as e:
+            if self._save_error is None:
+                self._news.append(self._cannot_save(e))
+                self._update_calm()
+            self._save_error = e.with_traceback(None)
+        else:
+            self._save_error = None
+            self._is_unsaved = False
+        cost_s = thread_time() - began_s
+        self._save_at_s = monotonic() + 10 * cost_s if cost_s > _CHEAP_SAVE_S else 0.0
+
+    def _save_postponed(self) -> None:
+        if self._is_unsaved and self._outage is None:
+            self._save()
+
+    def _cannot_save(self, error: OSError) -> str:
+        return f"cannot save the replica of namespace {self._namespace} in {self.options.cache}: {error.strerror}"
+
     # ── the thread ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _run(self) -> None:
@@ -316,6 +404,7 @@ class Replica:
         finally:
             loop.end()
             with self.lock:
+                self._save_postponed()
                 self._is_stopped = True
                 self._update_calm()
                 self._copy.clear()
@@ -376,6 +465,7 @@ class Replica:
 
     def _miss(self, error: Error) -> None:
         with self.lock:
+            self._save_postponed()
             self._outage = error.with_traceback(None)
             self._tried = self._serving
             self._is_behind = False
@@ -392,6 +482,8 @@ class Replica:
                 self._news.append(f"{error.message}; reading from the server instead")
             if self.listeners is not None and self._copy.complete:
                 self.listeners.put(self._revision, self._copy.pairs, reloaded=True)
+            if self._file is not None and not errors.is_throttled(error):
+                self._file.discard(only_same_password=error.sqlstate == errors.LOGIN_FAILED)
             self._copy.clear()
             self._feed.position = None
             self._note_answer(monotonic())
@@ -402,6 +494,7 @@ class Replica:
         if progress.initial:
             self._copy.apply(events)
             return
+        self._is_unsaved |= bool(events)
         if self._copy.is_loading:
             self._finish_loading(events, progress)
         else:
@@ -414,6 +507,8 @@ class Replica:
         if self._feed.is_current:
             self._failure = None
             self._note_answer(monotonic() - max(self._clock.now() - self._copy.time_us, 0) / 1_000_000)
+            if monotonic() >= self._save_at_s:
+                self._save()
         self._update_calm()
         self._changed.notify_all()
 

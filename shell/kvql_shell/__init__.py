@@ -9,3 +9,9 @@ shell's own commands.
 ``subcommands`` has the tools, such as ``kvql copy`` and ``kvql migrate``. ``script_check`` and ``script_format`` do the
 work of ``kvql check`` and ``kvql fmt``, and ``lsp`` offers both to editors.
 """
+
+import os
+from typing import Final
+
+UNSET_AT_START: Final = [name for name in ("GRPC_VERBOSITY", "OPENBLAS_NUM_THREADS") if name not in os.environ]
+"""The variables that KVQL sets for its own libraries. The program of ``kvql exec`` must not inherit them."""

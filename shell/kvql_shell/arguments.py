@@ -7,6 +7,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, NoReturn
@@ -53,6 +54,7 @@ _EPILOG: Final = "\n".join(
     [
         "key commands (for details, run kvql TARGET get --help):",
         *_KEY_COMMAND_LIST,
+        "  kvql TARGET exec -- COMMAND     run a program with the keys in its environment",
         "subcommands (to open a folder with one of these names, use a path like ./run):",
         *(f"  kvql {name:<7} {what}" for name, what in SUBCOMMANDS.items()),
         "to access a store from other machines, run: kvql-server start --data FOLDER",
@@ -80,6 +82,15 @@ or as bytes if it isn't UTF-8. If you omit VALUE, it is read from standard input
 Put -- before a key that starts with a dash, or a value that looks like an option.
 
 If a key is missing, get, has and delete exit with code 7."""
+_EXEC: Final = """\
+Run COMMAND with one snapshot of TARGET's keys added to its environment:
+  kvql ./settings exec --prefix web/ -- node server.js
+
+The prefix is removed, and db/host becomes DB_HOST. Strings are passed unchanged,
+and other values as JSON. Signals and the exit code pass through.
+
+Nothing runs if no key matches, if two keys have the same name, or if a key would
+set a variable that controls how programs are loaded, such as PATH."""
 _RUN: Final = """\
 Run a script of any size. Use - as FILE to read standard input.
 
@@ -141,7 +152,12 @@ class Arguments:
     key_command: str = ""
     """The name of a command such as ``get``, which the shell runs instead of any text."""
     operands: list[str] = field(default_factory=list)
-    """The arguments of ``key_command``."""
+    """The arguments of ``key_command``, or the program of ``exec`` with its arguments."""
+    prefix: str = ""
+    restart: bool = False
+    cache: str | None = None
+    max_stale: float | None = None
+    stop_timeout: float = 10.0
     ttl: str | None = None
     form: str | None = None
     no_header: bool = False
@@ -203,7 +219,7 @@ def parse(words: Sequence[str]) -> Arguments:
     """Parse the command line. Raise ``Misuse`` if it is invalid, and ``SystemExit`` after --help and --version."""
     first = words[0] if words else ""
     if first not in SUBCOMMANDS:
-        if (options := _parse_key_command(words)) is not None:
+        if (options := _parse_exec(words) or _parse_key_command(words)) is not None:
             return options
         options = _shell().read(words, Arguments())
         name = options.target
@@ -214,6 +230,30 @@ def parse(words: Sequence[str]) -> Arguments:
             )
         return options
     return _PARSERS[first]().read(words[1:], Arguments(first))
+
+
+def _parse_exec(words: Sequence[str]) -> Arguments | None:
+    """Parse a command line such as ``./shop exec -- env``. Return None if it has another command."""
+    end = words.index("--") if "--" in words else len(words)
+    if "exec" not in words[:end]:
+        return None
+    parser = _exec()
+    options, rest = parser.parse_known_args(list(words[:end]), Arguments("exec"))
+    if "exec" not in rest[:2] or rest[0].startswith("-") or (rest[0] in KEY_COMMANDS and not os.path.exists(rest[0])):
+        return None
+    if rest[0] == "exec" and end == len(words) and os.path.exists("exec"):  # an existing folder may have this name
+        return None
+    rest.remove("exec")
+    options.operands = list(words[end + 1 :])
+    if not options.operands:
+        raise Misuse("put -- before the program to run; usage: kvql TARGET exec [--prefix P] -- COMMAND")
+    if rest and not rest[0].startswith("-"):
+        options.target = rest.pop(0)
+    if rest:
+        parser.error(f"unrecognized arguments: {' '.join(rest)}")
+    if options.max_stale is not None and options.cache is None:
+        raise Misuse("--max-stale requires --cache")
+    return options
 
 
 def _parse_key_command(words: Sequence[str]) -> Arguments | None:
@@ -294,8 +334,15 @@ class _Completion(argparse.Action):
     """Print the command that makes bash complete the words of this program. They come from the lists of options."""
 
     def __call__(self, parser: argparse.ArgumentParser, namespace: Any, values: Any, option: str | None = None) -> None:
-        usages = "".join(make().format_usage() for make in (_shell, _key_commands, *_PARSERS.values()))
-        words = sorted({*SUBCOMMANDS, *KEY_COMMANDS, *Format, *re.findall(r"--[a-z-]+", usages)})
+        parsers = [make() for make in (_shell, _key_commands, _exec, *_PARSERS.values())]
+        usages = " ".join(
+            option
+            for one in parsers
+            for action in one._actions
+            if action.help != argparse.SUPPRESS
+            for option in action.option_strings
+        )
+        words = sorted({*SUBCOMMANDS, *KEY_COMMANDS, "exec", *Format, *re.findall(r"--[a-z-]+", usages)})
         sys.stdout.write(f"complete -o default -W '{' '.join(words)}' kvql\n")
         parser.exit()
 
@@ -354,6 +401,22 @@ def _revision(text: str) -> int:
     return int(text)
 
 
+def _not_empty(text: str) -> str:
+    if not text:
+        raise argparse.ArgumentTypeError("the value is empty; check for an unset shell variable")
+    return text
+
+
+def _seconds(text: str) -> float:
+    from kvql.values.intervals import parse_interval, to_interval_micros
+
+    with suppress(kvql.Error):
+        micros = to_interval_micros(parse_interval(f"{text}s" if text[-1:].isdigit() and ":" not in text else text))
+        if micros > 0:
+            return micros / 1_000_000
+    raise argparse.ArgumentTypeError(f"{text!r} is not a duration, such as 60s, 15m or 7d")
+
+
 def _statements(parser: _Parser) -> None:
     add = parser.add_argument
     add(
@@ -408,6 +471,21 @@ def _key_commands() -> _Parser:
     add("--read-only", action="store_true", help="open the store without modifying any files")
     _own_store(parser)
     _origin(parser)
+    _connection(parser)
+    return parser
+
+
+def _exec() -> _Parser:
+    parser = _Parser("kvql TARGET exec", _EXEC, add_help=False)
+    parser.usage = "kvql TARGET exec [OPTION...] -- COMMAND [ARGUMENT...]"
+    add = parser.add_argument
+    add("--help", action="help", help="show this help message and exit")
+    add("--prefix", type=_not_empty, metavar="P", help="only pass the keys that start with P")
+    add("--restart", action="store_true", help="restart the program with SIGTERM after each change")
+    add("--stop-timeout", type=_seconds, metavar="DURATION", help="kill it if stopping takes longer (default: 10s)")
+    add("--cache", type=_not_empty, metavar="FILE", help="save the keys in FILE, and use it if the server is down")
+    add("--max-stale", type=_seconds, metavar="DURATION", help="don't start from a cache file that is older than this")
+    add("--read-only", action="store_true", help="open the store without modifying any files")
     _connection(parser)
     return parser
 

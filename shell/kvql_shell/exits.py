@@ -17,6 +17,9 @@ DIFFERENT: Final = 6
 """The exit code of ``kvql copy --exit-code`` for a difference. No error has it."""
 MISSING: Final = 7
 """The exit code of ``kvql TARGET get``, ``has`` and ``delete`` for a missing key."""
+CANNOT_RUN: Final = 126
+NO_PROGRAM: Final = 127
+"""The exit codes of ``kvql TARGET exec`` if it can't start the program. Shells use the same ones."""
 INTERRUPTED: Final = 130
 PIPE_CLOSED: Final = 141
 """The exit code if the program that reads the output has closed the pipe.

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql.errors import Error
 from kvql.protocol.origin import first_claims
-from kvql_shell import arguments, config, exits
+from kvql_shell import UNSET_AT_START, arguments, config, exits
 from kvql_shell.arguments import Arguments
 from kvql_shell.config import Config
 from kvql_shell.display.output import Output
@@ -160,6 +160,24 @@ def _key_command(options: Arguments, settings: Config) -> int:
 
             session.file = Opened(file, session.client, output)
         return key_commands.run(session.client, statement, options, output)
+
+
+def _exec(options: Arguments) -> int:
+    from kvql_shell.subcommands import exec_command, exec_environment
+
+    settings = config.load(os.environ)
+    _check_named(options.target, "TARGET")
+    target = config.target(options.target, os.environ, settings)
+    if not target.named:
+        raise Misuse("no target given; usage: kvql TARGET exec -- COMMAND")
+    output = Output.standard(None)
+    file = _data_file(options, settings)
+    access = _access(options if file is None else replace(options, target=config.MEMORY), settings, output)
+    access.target.check_exists()
+    inherited = exec_environment.inherited(os.environ, target)
+    for name in UNSET_AT_START:
+        inherited.pop(name, None)
+    return exec_command.run(exec_command.open_settings(access, options, file, output), inherited, options, output)
 
 
 def _data_file(options: Arguments, settings: Config) -> str | None:
@@ -488,6 +506,7 @@ def _lsp(options: Arguments) -> int:
 
 _COMMANDS: Final[dict[str, Callable[[Arguments], int]]] = {
     "": _shell,
+    "exec": _exec,
     "run": _run,
     "check": _check,
     "fmt": _fmt,

@@ -45,8 +45,14 @@ class Access:
     is_default_server: bool = False
     """Whether the user has given a login without a target. The shell then chooses the first namespace."""
 
+    def ask_for_password(self) -> None:
+        """Ask for the password if a server needs one and none was given."""
+        target = self.target.parsed
+        if target.remote and self.password is None and target.password is None:
+            self.password = config.ask_password(self.user or target.user, self.side)
+
     def connect(self) -> Client:
-        """Open a connection. Ask for the password if a server needs one and none was given."""
+        """Open a connection."""
         from kvql.client import connect
 
         target = self.target.parsed
@@ -56,8 +62,7 @@ class Access:
             client = new_store.connect(target, self.tell, may_mix=self.may_mix, limits=self.limits)
             client.claims = self.claims
             return client
-        if target.remote and self.password is None and target.password is None:
-            self.password = config.ask_password(self.user or target.user, self.side)
+        self.ask_for_password()
         client = connect(
             self.target.text,
             user=self.user,

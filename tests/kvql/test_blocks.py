@@ -219,6 +219,7 @@ def test_a_block_refuses_writes_from_an_older_loop_that_it_runs(store):
 @pytest.mark.long
 async def test_on_a_server(server):
     with kvql.open(f"kvql://admin@localhost:{server.port}", password=PASSWORD, ca=server.ca, namespace="shop") as store:
+        store["kept"] = 0
         async with other_task(store, "COUNT", read_only=True):
             store["kept"] = 1
         async with other_task(store):

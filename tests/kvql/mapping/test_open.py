@@ -173,6 +173,8 @@ def test_pickles_and_changes_keep_the_namespace(orders):
 
 @on_shared_stores
 def test_a_cache_and_a_replica_open_plain_stores(place):
+    with kvql.open(**place) as store:
+        store["k"] = 0  # a replica needs an existing namespace
     for first in kvql.Cache(**place), kvql.open(**place, replica=True):
         with first:
             second = first.open("second")

@@ -21,6 +21,12 @@ def opened(
     return kvql.open(f"kvql://{user}@{host}:{port or server.port}/{namespace}", ca=server.ca, **options)
 
 
+def create_shop(**target: Any) -> None:
+    """Create the namespace ``shop``, because a replica doesn't."""
+    with kvql.connect(**target, autocommit=True) as connection:
+        connection.execute("CREATE NAMESPACE IF NOT EXISTS shop WITH (keys = 'text')")
+
+
 def outcome(read: Callable[[], Any]) -> str:
     """Return the result with its types, or the kind of the error."""
     try:

@@ -10,11 +10,13 @@ from typing import Any
 import pytest
 
 import kvql
+from tests.kvql.replica.parts import create_shop
 from tests.servers import WAIT_S, wait_until
 
 
 @pytest.fixture
 def store(target: dict[str, Any]) -> Iterator[kvql.Store]:
+    create_shop(**target)
     with kvql.open(**target, namespace="shop", replica=True, max_stale=WAIT_S) as made:
         yield made
 

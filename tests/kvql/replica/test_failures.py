@@ -226,10 +226,12 @@ def test_a_write_before_the_restore_is_noticed(own: Server, admin: Any, warned: 
 
 
 def test_a_missing_namespace(own: Server, admin: Any) -> None:
+    assert outcome(lambda: opened(own, "shop", "user")) == "ProgrammingError 3F000"
+    assert outcome(lambda: opened(own, "shpo")) == "ProgrammingError 3F000"
+    assert [name for name, *_ in admin.execute("SHOW NAMESPACES")] == ["shop"]
+    admin.execute("GRANT READ ON NAMESPACE shop TO user")
     with opened(own, "shop", "user") as store:
-        assert outcome(store.__len__) == "ProgrammingError 3F000"
         for away, back in [
-            ("SELECT 1", "GRANT READ ON NAMESPACE shop TO user"),
             ("DROP NAMESPACE shop", "RESTORE NAMESPACE shop"),
             ("REVOKE READ ON NAMESPACE shop FROM user", "GRANT READ ON NAMESPACE shop TO user"),
         ]:

@@ -19,8 +19,8 @@ import kvql
 from kvql.replica import feed, local_reads
 from kvql.replica.pairs import different_keys
 from tests.kvql.client.proxy import Proxy
-from tests.kvql.replica.parts import opened, outcome, wait_for_error, wait_for_pairs
-from tests.servers import WAIT_S, Server, wait_until
+from tests.kvql.replica.parts import create_shop, opened, outcome, wait_for_error, wait_for_pairs
+from tests.servers import PASSWORD, WAIT_S, Server, wait_until
 
 VALUES = [
     None, True, False, 0, 1, -(2**63), 2**63, 1.0, -0.0, 1e300, float("nan"), float("inf"), Decimal("1.10"), "", "null",
@@ -53,7 +53,12 @@ def shared(server_of: Callable[[str], Server]) -> Server:
 
 
 @pytest.fixture
-def replica(shared: Server) -> Iterator[kvql.Store]:
+def shop(shared: Server) -> None:
+    create_shop(target=shared.url, password=PASSWORD, ca=shared.ca)
+
+
+@pytest.fixture
+def replica(shared: Server, shop: None) -> Iterator[kvql.Store]:
     with opened(shared, "shop") as store:
         yield store
 
@@ -185,7 +190,7 @@ def test_an_iteration_has_one_state(replica: kvql.Store) -> None:
     assert list(items) == [("b", 1), ("c", 1)]
 
 
-def test_dict_has_one_state(shared: Server) -> None:
+def test_dict_has_one_state(shared: Server, shop: None) -> None:
     def decoder(value: int) -> int:
         with store.connection() as con:
             con.execute("DELETE FROM shop")
@@ -201,7 +206,7 @@ def test_dict_has_one_state(shared: Server) -> None:
         assert outcome(lambda: store[keys[0]]) == "KeyError('a')"
 
 
-def test_coders_and_pickles(shared: Server) -> None:
+def test_coders_and_pickles(shared: Server, shop: None) -> None:
     with opened(shared, "shop", encoder=pickle.dumps, decoder=pickle.loads, max_stale=timedelta(hours=1)) as store:
         store["a"] = {1}
         assert store.incr("n") == store["n"] == 1 and dict(store.items()) == {"a": {1}, "n": 1}
@@ -211,7 +216,7 @@ def test_coders_and_pickles(shared: Server) -> None:
 
 
 @pytest.mark.long
-def test_own_writes_are_seen_at_once(shared: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_own_writes_are_seen_at_once(shared: Server, shop: None, monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the connection of the replica is slow, so each write is confirmed long before its event arrives."""
     proxy = Proxy(shared.port)
     chance, model = random.Random(1), {}
@@ -293,6 +298,7 @@ def test_threads_see_only_whole_commits(replica: kvql.Store, plain: kvql.Store) 
 
 
 def test_add_and_touch(target: dict[str, Any]) -> None:
+    create_shop(**target)
     with kvql.open(**target, namespace="shop", replica=True, encoder=str, decoder=int) as store:
         assert [store.add("a", 1, ttl=3600), store.add("a", 2), store["a"]] == [True, False, 1]
         assert [store.touch("absent", 5), store.touch("a"), "absent" in store] == [False, True, False]

@@ -41,6 +41,7 @@ def served(root):
     server = Server(root).start()
     try:
         with kvql.open(f"{server.url}/main", password=PASSWORD, ca=str(server.ca)) as store:
+            store.clear()  # the first write creates the namespace
             yield store
     finally:
         with suppress(ProcessLookupError):

@@ -298,6 +298,7 @@ def test_one_caller_computes(servers):
 def test_a_dict_never_decides_about_a_write_from_a_stale_read(servers):
     opened = kvql.open(url(servers[1:], "deciding"), **login(servers))
     with servers[0].connect("deciding") as other, opened:
+        opened["k"] = "first"
         other.execute("ALTER NAMESPACE deciding SET (max_read_lag = '1m')")
         for number, store in enumerate([opened, opened.open("deciding")] * 10):
             store["k"] = "old"
