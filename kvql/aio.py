@@ -26,8 +26,8 @@ from kvql._async import AsyncCursor as Cursor
 from kvql._async.connection import SESSION
 from kvql._async.watch import AsyncWatch
 from kvql.client.events import Event
-from kvql.client.lane import deadline_ms, ends_transaction
-from kvql.client.open_blocks import BLOCKS
+from kvql.client.lane import deadline_ms, ends_transaction, is_write
+from kvql.client.open_blocks import BLOCKS, check_outside
 from kvql.client.opening import (
     access_of,
     check_folder_options,
@@ -123,13 +123,27 @@ class Connection(AsyncConnection):
         events = self._client.watch(statement, parameters, after, progress=progress, end_on_grant=end_on_grant)
         return Watch(events, timeout)
 
+    async def get(self, key: str, default: Any = None, *, timeout: float | None = None) -> Any:
+        """Return the value of ``key`` in the current namespace, or ``default`` if the key doesn't exist."""
+        if BLOCKS.get():  # the fast path doesn't go through ``_run``
+            check_outside(self._shared, "read", is_read=True)
+        return await super().get(key, default, timeout=timeout)
+
+    async def rollback(self, *, timeout: float | None = None) -> None:
+        """Roll back the transaction that a statement has started, if the connection has ``autocommit=False``."""
+        check_outside(self._shared, "roll back")
+        await super().rollback(timeout=timeout)
+
     async def _run(
         self, statement: str | ast.Statement, parameters: Given, timeout: float | None, key: bytes | str | None = None
     ) -> _Raw:
-        if not self._autocommit:
-            return await super()._run(statement, parameters, timeout, key)
         if BLOCKS.get():
             self._check_covered(statement)
+            parsed = self._client.read(statement)[0]
+            if not (is_write(parsed) or isinstance(parsed, SESSION)):
+                check_outside(self._shared, "read", is_read=True)
+        if not self._autocommit:
+            return await super()._run(statement, parameters, timeout, key)
         if type(statement) is not str or _SEQUENCE_WORDS.search(statement):
             _refuse_session_values(self._client.read(statement)[0])
         if self._absent:
@@ -159,6 +173,7 @@ class Connection(AsyncConnection):
     @contextmanager
     def _for_script(self) -> Iterator[AsyncConnection]:
         """Give the script a lane of its own, so that its USE and BEGIN do not affect other tasks."""
+        check_outside(self._shared, "run a script")
         if not self._autocommit:
             yield self
             return
@@ -197,14 +212,25 @@ class Connection(AsyncConnection):
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Transaction]:
         """Start a transaction with ``async with con.transaction() as tx``, and execute its statements on ``tx``.
 
-        The transaction commits at the end of the block, or rolls back if the block raises. Inside the block, a write
-        on ``con`` itself raises an error (25001), because it wouldn't be part of the transaction. To retry after a
-        conflict, put the work in a coroutine function, and await ``con.transaction(retries=5).run(function)``.
+        The transaction commits at the end of the block, or rolls back if the block raises. To retry after a conflict,
+        put the work in a coroutine function, and await ``con.transaction(retries=5).run(function)``.
+
+        Inside the block, a statement or another ``transaction()`` on ``con`` itself raises an error (25001), because it
+        wouldn't be part of the transaction. This includes the tasks that the block creates, unless you give them a
+        new ``contextvars.Context``. To nest a block, call ``tx.transaction()``. A read-only block only refuses reads.
         """
         self._check_open()
         return Attempts(self._begin_in_lane, retries=retries, read_only=read_only)
 
     async def _begin_in_lane(self, statement: ast.Begin) -> tuple[Transaction, None]:
+        check_outside(self._shared, "start another transaction")
+        lane = self._client._lane
+        if lane.transaction != "none" and (lane.has_written or lane.has_locks):
+            raise errors.error(
+                errors.ACTIVE_TRANSACTION,
+                "cannot start a transaction() block, because it would not see this connection's uncommitted changes",
+                hint="call commit() or rollback() first, or move the earlier statements into the block",
+            )
         absent = dict(self._absent)
         client = AsyncClient(self._shared, self.namespace, self._client.claims)
         try:

@@ -93,8 +93,9 @@ class Attempts(Generic[C]):
                 mark.reset(token)
             self._outer_undoings = None if self._savepoint is None else self._connection._undoings
             self._connection._undoings = []
-            if not self._statement.read_only:
-                self._open_block = OpenBlock(self._connection, self)
+            read_only = self._statement.read_only
+            if not (read_only and self._connection._is_blocking):  # only a shared connection refuses reads
+                self._open_block = OpenBlock(self._connection, self, read_only=read_only)
                 self._outer_block = self._connection._exclusive_block
                 self._connection._note_block(self._open_block)
         except BaseException:

@@ -40,9 +40,10 @@ _OWN_TRANSACTION: Final = (
 
 
 class OpenBlock:
-    """A block that may write. It surrounds the code that has entered it, and the code that inherits its context."""
+    """A block surrounds the code that has entered it, and the code that inherits its context."""
 
-    def __init__(self, connection: Any, manager: object) -> None:
+    def __init__(self, connection: Any, manager: object, *, read_only: bool) -> None:
+        self.read_only = read_only
         self.connection = connection
         """None after the block has ended."""
         self._manager: object = weakref.ref(manager, self.end)  # once it is freed, nobody can leave the block
@@ -118,6 +119,26 @@ def outside_blocks() -> Iterator[None]:
         BLOCKS.reset(token)
 
 
+def check_outside(shared: object, action: str, *, is_read: bool = False) -> None:
+    """Raise 25001 if the caller is inside a block that was started on this shared asyncio connection.
+
+    Such a block runs on a connection object of its own. A read on the shared one would miss the block's writes, and
+    wouldn't be checked for conflicts. A read-only block has nothing to roll back, so it only refuses reads.
+    """
+    for block in BLOCKS.get():
+        connection = block.connection
+        if connection is None or connection._is_blocking or connection._client._shared is not shared:
+            continue
+        if connection.transaction_state == "none" or block.has_yielded or (block.read_only and not is_read):
+            continue
+        raise errors.error(
+            errors.ACTIVE_TRANSACTION,
+            f"cannot {action} on the shared connection, because that would bypass the surrounding transaction() block",
+            hint=f"{_OWN_TRANSACTION}; to nest a block, call tx.transaction(); for work that is independent of the "
+            "block, use asyncio.create_task(..., context=contextvars.Context())",
+        )
+
+
 def check_write(guarded: Places, connections: Iterable[object]) -> None:
     """Raise 25001 if the caller is inside a block in one of these places, unless it is on one of ``connections``.
 
@@ -128,7 +149,7 @@ def check_write(guarded: Places, connections: Iterable[object]) -> None:
         BLOCKS.set(())
     for block, connection in surrounding:
         # the program may have forked, or ended the transaction itself
-        if block.process_id != os.getpid() or connection.transaction_state == "none":
+        if block.read_only or block.process_id != os.getpid() or connection.transaction_state == "none":
             continue
         if any(vars(own) is vars(connection) for own in connections):  # aliases share their attributes
             if block.generator is not None and block.has_yielded:

@@ -3,7 +3,7 @@
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager, suppress
-from contextvars import copy_context
+from contextvars import Context, copy_context
 
 import pytest
 
@@ -227,3 +227,68 @@ async def test_the_hints_of_a_shared_connection_name_the_transaction():
         for text in ("SELECT lastval()", "SELECT CURRVAL('ids')"):
             with pytest.raises(kvql.NotSupportedError, match="another task's value"):
                 await con.execute(text)
+
+
+BYPASSES = {
+    "get": lambda con: con.get("a"),
+    "execute": lambda con: con.execute("SELECT value WHERE key = 'a'"),
+    "cursor": lambda con: con.cursor().execute("GET a"),
+    "use": lambda con: con.use("main").get("a"),
+    "child task": lambda con: asyncio.gather(con.get("a")),
+    "script": lambda con: con.executescript("GET a"),
+    "rollback": lambda con: con.rollback(),
+    "transaction": lambda con: con.run_transaction(lambda tx: tx.execute("PUT b 1")),
+}
+
+
+@pytest.mark.parametrize("bypass", BYPASSES.values(), ids=BYPASSES)
+async def test_a_shared_connection_cannot_bypass_its_block(bypass):
+    async with kvql.aio.connect(":memory:") as con:
+        for _ in range(10):  # repeated statements take a fast path
+            await con.execute("UPSERT a 1")
+            await con.get("a")
+        async with con.transaction() as tx:
+            await tx.execute("UPDATE a 2")
+            with pytest.raises(kvql.Error, match="bypass"):
+                await bypass(con)
+            assert await asyncio.create_task(con.get("a"), context=Context()) == 1
+        assert (await con.get("a"), await con.get("b")) == (2, None)
+        await bypass(con)
+
+
+async def test_a_read_only_block_refuses_only_reads_on_the_shared_connection():
+    async with kvql.aio.connect(":memory:") as con:
+        async with con.transaction(read_only=True):
+            with pytest.raises(kvql.Error, match="bypass"):
+                await con.get("a")
+            await con.execute("PUT a 1")
+            await BYPASSES["transaction"](con)
+        assert (await con.get("a"), await con.get("b")) == (1, 1)
+
+
+async def test_other_connections_and_the_consumer_of_a_generator_can_read(tmp_path):
+    async with kvql.aio.connect(tmp_path) as con, kvql.aio.connect(tmp_path) as other:
+
+        async def steps():
+            async with con.transaction() as tx:
+                await tx.execute("UPDATE a 2")
+                yield await other.get("a")
+
+        await con.execute("PUT a 1")
+        assert [(seen, await con.get("a")) async for seen in steps()] == [(1, 1)]
+
+
+async def test_a_block_cannot_bypass_the_uncommitted_writes_of_its_connection():
+    async with kvql.aio.connect(":memory:", autocommit=False) as con:
+        await con.execute("PUT a 1")
+        with pytest.raises(kvql.Error, match="uncommitted"):
+            await con.run_transaction(lambda tx: tx.get("a"))
+        await con.commit()
+        assert await con.run_transaction(lambda tx: tx.get("a")) == 1
+
+
+async def test_a_queue_can_push_many_jobs_in_a_block_of_its_own():
+    async with kvql.aio.open(":memory:") as store:
+        for queue in (store.queue("jobs"), store.open("other").queue("more_jobs")):
+            assert await queue.push_many([1, 2], on_conflict="skip") == [1, 2]
+            assert await queue.count() == 2

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
@@ -44,11 +45,15 @@ async def test_views_and_refused_calls(target: dict[str, Any]) -> None:
     await con.close()
 
 
+def independently(work: Any) -> asyncio.Task[Any]:
+    return asyncio.create_task(work, context=contextvars.Context())
+
+
 async def test_transactions(target: dict[str, Any]) -> None:
     async with kvql.aio.connect(**target) as con:
         async with con.transaction() as tx:
             await tx.execute("PUT a 1")
-            assert (await con.execute("HAS a")).rows == [("a", False)], "others do not see it yet"
+            assert (await independently(con.execute("HAS a"))).rows == [("a", False)], "others do not see it yet"
             assert (await tx.execute("GET a")).rows == [("a", 1)]
         assert (await con.execute("GET a")).rows == [("a", 1)]
         with pytest.raises(ZeroDivisionError):
@@ -120,9 +125,10 @@ async def test_after_its_end_a_transaction_refuses_statements(target: dict[str, 
         assert commit is None
         assert isinstance(late, kvql.InterfaceError) and "the transaction has ended" in str(late)
         assert (await con.execute("SHOW DATA")).rows == [("a", 2)], "nothing happened outside the transaction"
-        async with con.transaction() as one, con.transaction() as another:
+        async with con.transaction() as one:
             await one.execute("PUT b 1")
-            assert (await another.execute("HAS b")).rows == [("b", False)]
+            found = await independently(con.run_transaction(lambda another: another.execute("HAS b")))
+            assert found.rows == [("b", False)]
 
 
 async def test_after_a_failed_commit_a_transaction_can_be_rolled_back(target: dict[str, Any]) -> None:

@@ -179,17 +179,17 @@ async def insert_jobs(
     row = f"(?, now() + ?, {max_tries})" if delay else f"(?, now(), {max_tries})"
     ending = "ON CONFLICT DO NOTHING RETURNING id" if skips else "RETURNING id"
 
-    async def insert(some: list[Any]) -> list[int | None]:
+    async def insert(target: AsyncConnection, some: list[Any]) -> list[int | None]:
         statement = f"INSERT INTO {table} (job, due, max_tries) VALUES {', '.join([row] * len(some))} {ending}"
         parameters = [one for value in some for one in (value, delay)] if delay else some
-        return [number for (number,) in await _fetch(connection, statement, parameters)] or [None]
+        return [number for (number,) in await _fetch(target, statement, parameters)] or [None]
 
     # RETURNING doesn't say which of several rows were skipped
     groups = [[value] for value in values] if skips else list(_groups(values))
     if len(groups) == 1:
-        return await insert(groups[0])
-    async with connection.transaction():
-        numbers = [number for group in groups for number in await insert(group)]
+        return await insert(connection, groups[0])
+    async with connection.transaction() as transaction:
+        numbers = [number for group in groups for number in await insert(transaction, group)]
     return numbers
 
 

@@ -178,17 +178,17 @@ def insert_jobs(
     row = f"(?, now() + ?, {max_tries})" if delay else f"(?, now(), {max_tries})"
     ending = "ON CONFLICT DO NOTHING RETURNING id" if skips else "RETURNING id"
 
-    def insert(some: list[Any]) -> list[int | None]:
+    def insert(target: Connection, some: list[Any]) -> list[int | None]:
         statement = f"INSERT INTO {table} (job, due, max_tries) VALUES {', '.join([row] * len(some))} {ending}"
         parameters = [one for value in some for one in (value, delay)] if delay else some
-        return [number for (number,) in _fetch(connection, statement, parameters)] or [None]
+        return [number for (number,) in _fetch(target, statement, parameters)] or [None]
 
     # RETURNING doesn't say which of several rows were skipped
     groups = [[value] for value in values] if skips else list(_groups(values))
     if len(groups) == 1:
-        return insert(groups[0])
-    with connection.transaction():
-        numbers = [number for group in groups for number in insert(group)]
+        return insert(connection, groups[0])
+    with connection.transaction() as transaction:
+        numbers = [number for group in groups for number in insert(transaction, group)]
     return numbers
 
 

@@ -467,7 +467,7 @@ async def test_a_wait_does_not_stop_the_other_lanes_of_its_connection(server, pl
 
         async with con.transaction() as holder:
             await holder.execute(f"{ROW} FOR UPDATE")
-            added = asyncio.gather(*[add() for _ in range(8)])
+            added = asyncio.gather(*[asyncio.create_task(add(), context=contextvars.Context()) for _ in range(8)])
             await asyncio.to_thread(wait_until, lambda: status(players, "lock_waiters") == 8)
         await added
     assert outcome(players.observer, ROW) == [(8,)]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextvars
 import gc
 import json
 import random
@@ -235,7 +237,8 @@ async def test_statements_are_prepared_in_asyncio(answered):
         async with connection.transaction() as transaction:
             for number in range(10):
                 await transaction.execute("UPSERT ? ?", ["a", number])
-                assert (await transaction.get("a"), await connection.get("a")) == (number, 19)
+                committed = await asyncio.create_task(connection.get("a"), context=contextvars.Context())
+                assert (await transaction.get("a"), committed) == (number, 19)
         with pytest.raises(kvql.InterfaceError, match="has ended"):
             await transaction.get("a")
     assert answered["prepared"] > 40
