@@ -139,8 +139,8 @@ class KvqlDialect(Reflecting):
 
 def _execute(run: Callable[[str], Any], statement: str, cursor: Any, context: Any) -> None:
     compiled = getattr(context, "compiled", None)
-    if isinstance(compiled, Statements) and compiled.target_casts:
-        fallbacks.execute(run, statement, cursor.connection, compiled)
+    if isinstance(compiled, Statements) and compiled.has_target_casts:
+        fallbacks.execute(run, statement, cursor.connection)
     else:
         run(statement)
 

@@ -1,7 +1,8 @@
 """Execute an ON CONFLICT statement whose final text can't be decided at compile time.
 
-A target with ``as_integer()`` must match its index, and indexes from before 0.10 lack the conversion. The compiler
-writes the full statement, and records the text of the conversion. This module removes it if no index matches.
+A target with ``as_integer()`` must match its index. Indexes from 0.10 only convert to 64 bits, and earlier ones don't
+convert at all. The compiler writes the full statement, and puts each part of a conversion between two marks. This
+module removes the conversions one by one, until an index matches.
 """
 
 from __future__ import annotations
@@ -11,15 +12,19 @@ from typing import Any, Final
 
 from kvql import errors
 
+WIDE_MARK: Final = "/* kvql wide */"
+CAST_MARK: Final = "/* kvql cast */"
 _NO_MATCHING_INDEX: Final = "42P10"
 
 
-def execute(run: Callable[[str], Any], statement: str, connection: Any, compiled: Any) -> None:
+def execute(run: Callable[[str], Any], statement: str, connection: Any) -> None:
     """Call ``run`` with the fullest form of a statement that KVQL accepts."""
-    if not _attempt(run, statement, connection):
-        for part in compiled.target_casts:
-            statement = statement.replace(part, "")
-        run(statement)
+    for mark in (WIDE_MARK, CAST_MARK):
+        if mark in statement:
+            if _attempt(run, statement, connection):
+                return
+            statement = "".join(statement.split(mark)[::2])
+    run(statement)
 
 
 def _attempt(run: Callable[[str], Any], statement: str, connection: Any) -> bool:

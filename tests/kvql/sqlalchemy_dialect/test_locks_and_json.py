@@ -51,9 +51,12 @@ def test_a_query_that_cannot_lock_is_refused(connect):
             con.scalar(sa.select(sa.table("totals", sa.column("n"))).with_for_update())
 
 
-def test_large_integers_are_exact(connect):
+@pytest.mark.parametrize("is_indexed", [True, False])
+def test_large_integers_are_exact(connect, is_indexed):
     table = sa.Table("large", sa.MetaData(), sa.Column("data", sa.JSON))
     number = table.c.data["n"].as_integer()
+    if is_indexed:
+        sa.Index("by_number", number)
     values = [7, 2**53 + 1, 10**20, 10**20 + 1]
     with connect() as con:
         table.create(con)
@@ -62,6 +65,9 @@ def test_large_integers_are_exact(connect):
         assert (found, set(map(type, found))) == (values, {int})
         assert con.scalar(sa.select(sa.func.count()).where(number == 10**20)) == 1
         assert con.scalar(sa.select(number // 2).where(number == 7)) == 3
+        assert con.scalars(sa.select(number).where(number > 7).order_by(number.desc()).limit(2)).all() == values[:1:-1]
+        groups = sa.select(number, sa.func.count()).group_by(number).order_by(number)
+        assert con.execute(groups).all() == [(value, 1) for value in values]
 
 
 def test_a_key_that_is_left_out_is_null(connect):
@@ -126,17 +132,17 @@ def indexed_items(**options):
     return table
 
 
-@pytest.mark.parametrize("is_old", [True, False])
+@pytest.mark.parametrize("old_index", ["data -> 'n'", "TRY_CAST(data -> 'n' AS BIGINT)", None])
 @pytest.mark.parametrize("level", ["SERIALIZABLE", "AUTOCOMMIT"])
 @pytest.mark.parametrize(("key", "rows"), [("n", 1), (sa.literal_column("'n'"), 1), (sa.literal_column("'n'"), 2)])
-def test_on_conflict_finds_an_index_with_or_without_the_conversion(connect, is_old, level, key, rows):
+def test_on_conflict_finds_an_index_with_or_without_the_conversion(connect, old_index, level, key, rows):
     table = indexed_items(unique=True)
     statement = insert(table).on_conflict_do_nothing(index_elements=[table.c.data[key].as_integer()])
     with connect(isolation_level=level) as con:
         table.create(con)
-        if is_old:
+        if old_index:
             con.exec_driver_sql("DROP INDEX by_number")
-            con.exec_driver_sql("CREATE UNIQUE INDEX by_number ON indexed_items ((data -> 'n'))")
+            con.exec_driver_sql(f"CREATE UNIQUE INDEX by_number ON indexed_items (({old_index}))")
         con.commit()
         for number in (1, 2, 1):
             con.execute(statement, [{"data": {"n": number}}] * rows)
@@ -152,7 +158,11 @@ def test_a_query_uses_the_index_on_a_converted_field(connect):
         con.commit()
         sent = []
         sa.event.listen(con, "before_cursor_execute", lambda *arguments: sent.append(arguments[2:4]))
-        for condition in (data["n"].as_integer() == 7, data[("sizes", 0)].as_float() == 7):
+        for condition in (
+            data["n"].as_integer() == 7,
+            data["n"].as_integer().between(7, 7),
+            data[("sizes", 0)].as_float() == 7,
+        ):
             assert con.scalars(sa.select(table.c.id).where(condition)).all() == [7]
             text, parameters = sent[-1]
             assert "index" in con.exec_driver_sql(f"EXPLAIN {text}", parameters).all()[0][1]
