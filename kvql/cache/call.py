@@ -139,15 +139,13 @@ class Call:
 
     @contextmanager
     def computing(self) -> Iterator[None]:
-        captures = self._function.captures
         if self.claim is None:
-            with captures.running():
-                yield
+            yield
             return
         before = _COMPUTING.get()
         try:
             _COMPUTING.set({**before, self._key: self.claim.token})
-            with self._function.claims.renewed(self.claim), captures.running():
+            with self._function.claims.renewed(self.claim):
                 self._began_s = time.monotonic()
                 yield
         finally:

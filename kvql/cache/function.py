@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Awaitable, Mapping
+from contextlib import AbstractContextManager, suppress
 from datetime import timedelta
 from decimal import Decimal
 from functools import partial
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvql import errors
 from kvql.cache import results
-from kvql.cache.captures import Captures
+from kvql.cache.captures import Captures, in_steps
 from kvql.cache.keys import CallKeys
 from kvql.cache.naming import Identity, Rule, named, refuse_unknown_objects
 from kvql.cache.texts import Shape, Shows
@@ -93,6 +93,15 @@ class Function:
     def captured_suffix(self) -> str:
         """Return a suffix for the captured data that has changed since the function was decorated."""
         return self.captures.suffix(self._text_of_captured)
+
+    def running(self) -> AbstractContextManager[None]:
+        """Return the ``with`` block in which the function's own code runs."""
+        return self.captures.running(self._text_of_captured)
+
+    async def in_steps(self, work: Awaitable[Any]) -> Any:
+        """Await the function's coroutine, and notice what other tasks change while it waits."""
+        has_own_state = any(variable.writes for variable in self.captures.variables)
+        return await (in_steps(work, self.running) if has_own_state else work)
 
     def _text_of_captured(self, value: object) -> str:
         traits = Traits(lambda: value, cache=self.cache)

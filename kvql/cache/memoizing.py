@@ -61,7 +61,9 @@ def _blocking(compute: Callable[..., Any], function: Function) -> Callable[..., 
                     time.sleep(pause_s)
                 if not call.is_answered:
                     with call.computing():
-                        call.keep(compute(*args, **kwargs))
+                        with function.running():
+                            result = compute(*args, **kwargs)
+                        call.keep(result)
             finally:
                 call.release()
         if function.warnings:
@@ -92,7 +94,7 @@ def _awaiting(compute: Callable[..., Awaitable[Any]], function: Function) -> Cal
                     await asyncio.sleep(pause_s)
                 if not call.is_answered:
                     with call.computing():
-                        result = await compute(*args, **kwargs)
+                        result = await function.in_steps(compute(*args, **kwargs))
                         # with a claim, an open transaction is that of another task
                         await (to_thread(call.keep, result) if call.claim else aside(call.keep, result))
             finally:

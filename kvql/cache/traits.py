@@ -20,7 +20,7 @@ from datetime import datetime
 from types import CellType, CodeType, FunctionType
 from typing import Any, Final
 
-from kvql.cache.captures import Use, use_of
+from kvql.cache.captures import READS, Use, use_of
 from kvql.cache.texts import NoText, Shape, digest, exact_text, text_of
 from kvql.cache.wrappers import LRU_CACHE, is_memoized
 
@@ -84,7 +84,7 @@ class Traits:
         """Return what the function has captured or is bound to, and how it and its helpers use each of these."""
         uses: dict[int, Use] = {}
         for _, identity, use in self._uses:
-            uses[id(identity)] = uses.get(id(identity), Use.NONE) | use
+            uses[id(identity)] = uses.get(id(identity), Use()).union(use)
         return [(cell, uses[id(identity)]) for cell, identity, _ in self._uses]
 
     def matches(self, other: Traits) -> bool:
@@ -98,12 +98,12 @@ class Traits:
         owner = getattr(function, "__self__", None)
         if owner is not None and not inspect.ismodule(owner):
             self._add_value(owner)
-            self._follow_owner(owner, getattr(function, "__func__", None))
+            self._follow_argument(getattr(function, "__func__", None), 0, owner)
         function = getattr(function, "__func__", function)
         if not isinstance(function, FunctionType):
             if not (inspect.isroutine(function) or inspect.isclass(function) or type(function) is LRU_CACHE):
                 self._add_data(function)
-                self._follow_owner(function, type(function).__call__)
+                self._follow_argument(type(function).__call__, 0, function)
             self.builtins.append(_plain_name(function))
             function = inspect.unwrap(function)
         if isinstance(function, FunctionType) and function not in self._seen:
@@ -113,11 +113,16 @@ class Traits:
             elif str(function.__globals__.get("__name__")).partition(".")[0] != "kvql":  # a release changes no identity
                 self._add_function(function)
 
-    def _follow_owner(self, owner: object, method: object) -> None:
-        use = Use.READS
-        if isinstance(method, FunctionType) and method.__code__.co_argcount:
-            use = use_of(method.__code__, method.__code__.co_varnames[0], owner)
-        self._uses.append((CellType(owner), owner, use))
+    def _follow_argument(self, function: object, parameter: int | str, value: object) -> None:
+        """Follow a value that is bound to a parameter, which is given by its position or its name."""
+        use = READS
+        if isinstance(function, FunctionType):
+            code = function.__code__
+            names = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
+            name = names[parameter] if isinstance(parameter, int) and parameter < code.co_argcount else parameter
+            if name in names:
+                use = use_of(code, str(name), value)
+        self._uses.append((CellType(value), value, use))
 
     def _add_memoized(self, wrapper: FunctionType) -> None:
         """Add the texts that 0.6.0 found in its own wrapper, because the keys of stored results depend on them."""
@@ -140,14 +145,16 @@ class Traits:
             self.lambda_code += text
             self._add_source(text)
         self._add_closure(function)
-        for default in (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()):
+        defaults = function.__defaults__ or ()
+        positions = enumerate(defaults, code.co_argcount - len(defaults))
+        for parameter, default in (*positions, *(function.__kwdefaults__ or {}).items()):
             exact = exact_text(default)
             if exact is None:
                 self._add_value(default)
             elif function is not self._bound:
                 self.codes.append(exact)
                 if not isinstance(default, Hashable):
-                    self._uses.append((CellType(default), default, Use.READS | Use.WRITES))
+                    self._follow_argument(function, parameter, default)
 
     def _add_closure(self, function: FunctionType) -> None:
         code = function.__code__
@@ -203,9 +210,11 @@ class Traits:
             self.codes.append(value.__name__)
         elif isinstance(value, functools.partial):
             self.data += value.keywords
-            for part in (value.func, *value.args, *value.keywords.values()):
-                self._add_data(part)
-                self._uses.append((CellType(part), part, Use.READS | Use.WRITES))
+            self._add_data(value.func)
+            self._uses.append((CellType(value.func), value.func, READS))
+            for parameter, argument in (*enumerate(value.args), *value.keywords.items()):
+                self._add_data(argument)
+                self._follow_argument(value.func, parameter, argument)
         elif inspect.isroutine(value):
             count = len(self._texts)
             lambda_code = self.lambda_code

@@ -1,6 +1,7 @@
 """A memoized function never returns a result for an earlier state of the data that it has captured."""
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 
@@ -89,3 +90,86 @@ async def test_a_change_during_the_call(memoize):
     await task
     rates["tea"] = 2
     assert await price(10) == 20
+
+
+def change_in_thread(count):
+    """Let another thread change the rate, while the call for a count of 2 is running."""
+    if count == 2:
+        with ThreadPoolExecutor(1) as executor:
+            executor.submit(CHANGES.pop()).result()
+
+
+CHANGES = []
+
+
+def price_with_counter(state, count):
+    state["calls"] += 1
+    change_in_thread(count)
+    return state["rate"] * count
+
+
+def price_without_counter(state, count):
+    change_in_thread(count)
+    return state["rate"] * count
+
+
+def closure_over(state):
+    def price(count):
+        state["calls"] += 1
+        change_in_thread(count)
+        return state["rate"] * count
+
+    return price
+
+
+@pytest.mark.parametrize(
+    "bind", [closure_over, partial(partial, price_with_counter), partial(partial, price_without_counter)]
+)
+def test_another_thread_changes_a_field_during_the_call(bind):
+    state = {"rate": 2, "calls": 0}
+    CHANGES.append(lambda: state.update(rate=3))
+    with kvql.Cache(":memory:") as cache:
+        price = cache.memoize(name="price")(bind(state))
+        assert [price(1), price(2), price(1), price(1)] == [2, 6, 3, 3]
+        assert cache.stats()["hits"] == 1
+
+
+async def test_another_task_changes_the_function_s_own_data_during_the_call(memoize):
+    rates = {"tea": 2}
+    started = asyncio.Event()
+    may_finish = asyncio.Event()
+
+    @memoize
+    async def price(count):
+        rates.update(calls=rates.get("calls", 0) + 1)
+        if count == 2:
+            started.set()
+            await may_finish.wait()
+        return rates["tea"] * count
+
+    assert await price(1) == 2
+    task = asyncio.create_task(price(2))
+    await started.wait()
+    rates["tea"] = 3
+    may_finish.set()
+    assert [await task, await price(1), await price(1), rates["calls"]] == [6, 3, 3, 3]
+
+
+async def test_a_function_with_its_own_data_can_be_cancelled(memoize):
+    events = []
+    started = asyncio.Event()
+
+    @memoize
+    async def price(count):
+        try:
+            started.set()
+            await asyncio.Event().wait()
+        except asyncio.CancelledError:
+            events.append(len(events))
+            raise
+
+    task = asyncio.create_task(price(1))
+    await started.wait()
+    task.cancel()
+    await asyncio.wait([task])
+    assert (task.cancelled(), events) == (True, [0])
