@@ -28,6 +28,7 @@ _FINAL: Final = ("08", "57", errors.OUTCOME_UNKNOWN)
 
 
 def upsert_all(connection: Connection, rows: Sequence[tuple[str, Any]], ttl: timedelta | None = None) -> None:
+    rows = _converted(rows)
     if not connection.autocommit or connection.transaction_state != "none":
         connection.executemany(*_singly(rows, ttl))
         return
@@ -36,6 +37,18 @@ def upsert_all(connection: Connection, rows: Sequence[tuple[str, Any]], ttl: tim
         connection._create_absent()
     with connection._for_script() as own:
         _Upserts(own._client, rows, ttl).write()
+
+
+def _converted(rows: Sequence[tuple[str, Any]]) -> list[tuple[str, Any]]:
+    """Convert all the values first, so that one of an unsupported type is refused before anything is written."""
+    converted: list[tuple[str, Any]] = []
+    try:
+        for key, value in rows:
+            converted.append((key, from_python(value)))
+    except Error as e:
+        e.statement = len(converted)
+        raise
+    return converted
 
 
 def _singly(rows: Sequence[tuple[str, Any]], ttl: timedelta | None) -> tuple[str, Sequence[tuple[Any, ...]]]:
@@ -50,8 +63,6 @@ class _Upserts:
         self._client = client
         self._rows = rows
         self._ttl = ttl
-        self._values: list[Any] = []
-        """The converted values by their positions. Those of earlier batches are None."""
         self._failures = Tally()
         self._call_id = 0
 
@@ -62,7 +73,6 @@ class _Upserts:
                 self._each(batch)
             elif batch and (error := self._together(batch)) is not None:
                 self._in_parts(Parts(batch, error))
-            self._values[batch.start : batch.stop] = [None] * len(batch)
         self._client.finish_load()
         if self._failures.error is not None:
             raise self._failures.first_error()
@@ -70,19 +80,13 @@ class _Upserts:
     def _batches(self) -> Iterator[range]:
         start = 0
         size = 0
-        for at, (key, given) in enumerate(self._rows):
-            try:
-                value = from_python(given)
-                own = len(key) + length_of(value)
-            except Error:
-                value = None
-                own = _CHARACTERS_MAX + 1  # it goes alone, and gets its error then
+        for at, (key, value) in enumerate(self._rows):
+            own = len(key) + length_of(value)
             if size + own > _CHARACTERS_MAX or at - start == _PAIRS_MAX:
                 yield range(start, at)
                 start = at
                 size = 0
             size += own
-            self._values.append(value)
         yield range(start, len(self._rows))
 
     def _in_parts(self, parts: Parts) -> None:
@@ -100,10 +104,11 @@ class _Upserts:
 
     def _together(self, part: range) -> Error | None:
         keys = [key for key, _ in self._rows[part.start : part.stop]]
+        values = [value for _, value in self._rows[part.start : part.stop]]
         model = ast.Upsert((), ttl=None if self._ttl is None else ast.Literal(self._ttl))
         try:
             with self._client._in_call(self._call_id_for(part)):
-                self._client.run(compiled_pairs(model, keys, self._values[part.start : part.stop]))
+                self._client.run(compiled_pairs(model, keys, values))
         except Error as e:
             if e.sqlstate.startswith(_OF_PAIRS):
                 return e

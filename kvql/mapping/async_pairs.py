@@ -694,7 +694,8 @@ class AsyncPairs(ABC, OfTypes[V, K]):
     async def update(self, other: Any = (), /, **more: V) -> None:
         """Store many pairs, committing up to 1,000 at a time.
 
-        Outside a transaction, the other pairs are still stored if the server rejects one of them.
+        If a value has an unsupported type, nothing is stored. Outside a transaction, the other pairs are still stored
+        if the server rejects one of them.
         """
         from kvql._async.upserts import upsert_all
 

@@ -685,7 +685,8 @@ class Pairs(ABC, OfTypes[V, K]):
     def update(self, other: Any = (), /, **more: V) -> None:
         """Store many pairs, committing up to 1,000 at a time.
 
-        Outside a transaction, the other pairs are still stored if the server rejects one of them.
+        If a value has an unsupported type, nothing is stored. Outside a transaction, the other pairs are still stored
+        if the server rejects one of them.
         """
         from kvql._sync.upserts import upsert_all
 

@@ -40,8 +40,8 @@ def test_update_is_one_commit() -> None:
 
 @pytest.mark.parametrize(
     "wrong",
-    [{"": 1}, {"x": object()}, {"x": "y" * 2_000_000}, {"\ud800": 1}, {"x" * (2000 + n): 1 for n in range(90)}],
-    ids=["key", "type", "size", "unicode", "many"],
+    [{"": 1}, {"x": "y" * 2_000_000}, {"\ud800": 1}, {"x" * (2000 + n): 1 for n in range(90)}],
+    ids=["key", "size", "unicode", "many"],
 )
 def test_a_failing_pair_stops_no_other(wrong: dict[str, Any]) -> None:
     first = {f"a{n}": n for n in range(100)}
@@ -52,3 +52,16 @@ def test_a_failing_pair_stops_no_other(wrong: dict[str, Any]) -> None:
             store.update(first | wrong | last)
         assert (raised.value.statement, dict(store.items())) == (100, first | last)
         assert store.revision - before <= 10 + len(wrong)
+
+
+@pytest.mark.parametrize("wrong", [object(), {1, 2}, {1: 2}], ids=["object", "set", "numeric name"])
+def test_a_value_of_an_unsupported_type_stops_the_whole_update(wrong: Any) -> None:
+    pairs = {f"a{n}": n for n in range(1100)} | {"x": wrong, "y": 1}
+    with kvql.open(":memory:") as store:
+        with pytest.raises(kvql.DataError) as raised:
+            store.update(pairs)
+        assert (raised.value.statement, len(store)) == (1100, 0)
+        assert "type=" in (raised.value.hint or "")
+        with store.transaction(), pytest.raises(kvql.DataError):
+            store.update(pairs)
+        assert len(store) == 0
