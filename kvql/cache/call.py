@@ -39,7 +39,8 @@ class Call:
         self._kwargs = kwargs
         # each hit uses these; Python is slower at an attribute that the class has, too
         self.result: Any = MISSING
-        self._captured = function.captured_suffix() if function.captures.variables else ""
+        captures = function.captures
+        self._captured = captures.suffix(function.text_of_captured) if captures.variables else ""
         self._key = ""
         """Empty if the call runs without the cache."""
         self._records: Records | None = None

@@ -14,6 +14,7 @@ import dis
 import pickle
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager
+from dataclasses import dataclass
 from itertools import pairwise
 from types import CellType, CodeType, coroutine
 from typing import Any, Final, NamedTuple, TypeVar
@@ -84,7 +85,8 @@ def _field_of(instruction: dis.Instruction) -> object:
     return instruction.argval if is_attribute else None
 
 
-class _State(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class _State:
     value: object
     snapshot: bytes | str | None
     """None if the value can't change in place, or isn't plain data."""
@@ -133,11 +135,11 @@ class _Variable:
         return None in self.writes or (not is_reassigned and self.unwritten_text() == self.unwritten)
 
     def ignore_change(self) -> None:
-        value, snapshot, _ = self.state
-        if self.current() is not value:
+        state = self.state
+        if self.current() is not state.value:
             self.state = _state_of(self.current())
-        elif snapshot is not None:
-            self.state = self.state._replace(snapshot=_snapshot(value))
+        elif state.snapshot is not None:
+            self.state = _State(state.value, _snapshot(state.value), state.digest)
 
 
 def _snapshot(value: object) -> bytes | str:
@@ -160,11 +162,12 @@ class Captures:
     def suffix(self, describe: Callable[[object], str]) -> str:
         """Return the part of the key for the changed variables. ``describe`` identifies a value that isn't plain."""
         for variable in self.variables:  # every hit runs this loop, so it avoids calls
-            value, snapshot, _ = last = variable.state
+            last = variable.state
             try:
-                if variable.cell.cell_contents is value and (snapshot is None or _snapshot(value) == snapshot):
-                    continue
+                value = variable.cell.cell_contents
             except ValueError:  # it isn't assigned yet
+                continue
+            if value is last.value and (last.snapshot is None or _snapshot(value) == last.snapshot):
                 continue
             if self._running and variable.may_be_own_change():
                 continue

@@ -92,18 +92,18 @@ class Function:
 
     def captured_suffix(self) -> str:
         """Return a suffix for the captured data that has changed since the function was decorated."""
-        return self.captures.suffix(self._text_of_captured)
+        return self.captures.suffix(self.text_of_captured)
 
     def running(self) -> AbstractContextManager[None]:
         """Return the ``with`` block in which the function's own code runs."""
-        return self.captures.running(self._text_of_captured)
+        return self.captures.running(self.text_of_captured)
 
     async def in_steps(self, work: Awaitable[Any]) -> Any:
         """Await the function's coroutine, and notice what other tasks change while it waits."""
         has_own_state = any(variable.writes for variable in self.captures.variables)
         return await (in_steps(work, self.running) if has_own_state else work)
 
-    def _text_of_captured(self, value: object) -> str:
+    def text_of_captured(self, value: object) -> str:
         traits = Traits(lambda: value, cache=self.cache)
         if not self.keys.is_chosen:
             refuse_unknown_objects(traits.unknown, self.keys.name)

@@ -173,3 +173,11 @@ async def test_a_function_with_its_own_data_can_be_cancelled(memoize):
     task.cancel()
     await asyncio.wait([task])
     assert (task.cancelled(), events) == (True, [0])
+
+
+def test_a_dict_that_gains_a_value_of_another_type(memoize):
+    rates = {"tea": 2}
+    price = memoize(lambda count: repr(rates["tea"]))
+    for rate in (2, 2.0, Tariff(2), 2):
+        rates["tea"] = rate
+        assert price(1) == repr(rate)
