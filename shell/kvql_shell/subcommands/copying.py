@@ -61,6 +61,7 @@ _UNCERTAIN: Final = frozenset(
 """Errors of a dry run that the copy itself may not get: they depend on the user, or on the copy's other changes."""
 _SHOWN_AT_ONCE: Final = 64
 _NATIVE: Final = "remove collections=json from the source URL to preserve its type"
+_RANGE_KEYS_MIN: Final = 16
 _READ: Final = "SELECT {0}key, {0}value, key.expires_at, key.type WHERE key = ''"
 _KEYS: Final = "SELECT {0}key WHERE key = ''"
 _WRITE: Final = """INSERT ({0}key, {0}value, key.expires_at) VALUES ('', '', NULL)
@@ -140,16 +141,28 @@ class _Side:
         texts = [text for text in map(self.text, keys) if text is not None] or [""]
         return ast.In(self._column, tuple(map(ast.Literal, texts)))
 
+    def _rows(self, select: Any, keys: Sequence[bytes]) -> Iterable[Any]:
+        """Return the rows of a query for some keys. A range has two constants to plan, and a list one for each key."""
+        texts = {text for text in map(self.text, keys) if text is not None}
+        # Other engines may have to scan the whole namespace for a range.
+        if self.redis is None and self.client.is_local and len(texts) >= _RANGE_KEYS_MIN:
+            between = ast.Between(self._column, ast.Literal(min(texts)), ast.Literal(max(texts)))
+            most = 2 * len(texts)
+            rows = list(self.client.run(changed(select, where=between, limit=ast.Literal(most))).rows)
+            if len(rows) < most:
+                return [row for row in rows if row[0] in texts]
+        return self.client.run(changed(select, where=self.among(keys))).rows
+
     def pages(self) -> Iterator[list[bytes]]:
         return (list(map(self._key, page)) for page in _pages(self.client))
 
     def existing(self, keys: Sequence[bytes]) -> set[bytes]:
-        return {self._key(key) for (key,) in self.client.run(changed(self._keys, where=self.among(keys))).rows}
+        return {self._key(key) for (key,) in self._rows(self._keys, keys)}
 
     def pairs(self, keys: Sequence[bytes], *, as_bytes: bool) -> dict[bytes, Pair | str]:
         """Return the pairs that exist. For one that cannot be read exactly, return the reason."""
         if self.redis is None:
-            rows = self.client.run(changed(self._read, where=self.among(keys))).rows
+            rows = self._rows(self._read, keys)
             return {
                 bytes_of_key(key): Pair(bytes_of_key(key), value, ends, None, kind if kind in members.TYPES else "")
                 for key, value, ends, kind in rows
