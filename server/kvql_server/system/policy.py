@@ -53,7 +53,7 @@ class PolicyStamp:
 
     def __init__(self, policy: Policy) -> None:
         self.version = policy.version
-        """The last version at which the stamp held. A hot path can compare this before it calls ``holds``."""
+        """The last policy version at which the stamp held."""
         self.settings = cast(Settings, _RecordedSettings(policy.settings))
         self.is_reusable = True
         """False if each execution of the statement must be authorized separately."""

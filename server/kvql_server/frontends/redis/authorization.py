@@ -66,18 +66,17 @@ class Verdicts:
         self._principal = principal
         self._stamps: dict[tuple[str, str, int, bool], PolicyStamp] = {}
 
-    def authorize(self, namespace: str, name: str, kind: str, arguments: Sequence[bytes]) -> None:
-        """Raise an error unless a command may run. ``kind`` is ``read`` or ``write``."""
+    def authorize(self, namespace: str, name: str, kind: str, arguments: Sequence[bytes]) -> bool:
+        """Raise an error unless a command may run. ``kind`` is ``read`` or ``write``.
+
+        Return True if the verdict holds for any other arguments of the same number, until the policy version changes.
+        """
         pipeline = self._pipeline
-        policy = pipeline.policy
-        expiry = (
-            _expiry_of(name, arguments)
-            if name in _TTL_UNITS or (name in _FIRST_OPTION and len(arguments) > 2)
-            else None
-        )
+        has_options = name in _FIRST_OPTION and len(arguments) > 2
+        expiry = _expiry_of(name, arguments) if has_options or name in _TTL_UNITS else None
         variant = namespace, name, len(arguments), expiry is not None
         stamp = self._stamps.get(variant)
-        if stamp is None or not (stamp.version is policy.version or stamp.holds(policy)):
+        if stamp is None or not stamp.holds(pipeline.policy):
             if len(self._stamps) >= _VERDICTS_MAX:
                 self._stamps.clear()
             request = _request_for(namespace, name, kind, [b"?"] * len(arguments), int(expiry is not None))
@@ -87,6 +86,7 @@ class Verdicts:
             ttl_ms = 0 if expiry is None else _ttl_ms(*expiry, self._executor.clock.statement_time())
             request = _request_for(namespace, name, kind, arguments, ttl_ms)
             pipeline.authorize(self._executor.call(request, self._lane, self._principal, Work(math.inf)), name)
+        return stamp.is_reusable and not has_options
 
 
 def _request_for(namespace: str, name: str, kind: str, arguments: Sequence[bytes], ttl_ms: int) -> pb.Request:

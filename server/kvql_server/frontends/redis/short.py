@@ -65,6 +65,8 @@ class ShortCommands:
         self._pairs: _ShortPairs | None = None
         self._opened_for: object = None
         """The policy version and the namespace for which ``_pairs`` has the rights and rules."""
+        self._authorized: dict[str, int] = {}
+        """The commands that may run for as long as ``_opened_for`` holds, each with its number of words."""
         self._alone = 0
         """The number of commands that must still be committed alone, because they were not admitted together."""
         self._skips: dict[str, int] = {}
@@ -150,6 +152,7 @@ class ShortCommands:
             await session.connection.enter_task()
         namespace = session.namespace
         self._opened_for = version, namespace
+        self._authorized = {}
         self._pairs = None
         self._call.request.namespace = self._set_call.request.namespace = namespace
         for has_ttl in (True, False):
@@ -182,6 +185,7 @@ class ShortCommands:
         sets = 0
         namespace = self._session.namespace
         authorize = self._session.verdicts.authorize
+        authorized = self._authorized
         ends_s = begun_s + TURN_S
         for index in range(at, len(requests)):
             request = requests[index]
@@ -198,7 +202,9 @@ class ShortCommands:
             looked_up = len(pairs.lookups)
             arguments = request[1:]
             try:
-                authorize(namespace, command.name, command.kind, arguments)
+                name = command.name
+                if authorized.get(name) != count and authorize(namespace, name, command.kind, arguments):
+                    authorized[name] = count
                 reply = await command.function(pairs, *arguments)
             except (Unusual, Refusal, Error, EngineError) as e:
                 del pairs.lookups[looked_up:]
