@@ -143,9 +143,10 @@ class Pipeline:
         commands have tried to empty.
         """
         lane = call.lane
-        is_routine = isinstance(outcome, Result) and kind in _AUDITED_ONLY_IF_DENIED and not (cleared or lane.audited)
-        if lane.peer is not None and not is_routine:
-            on_demand.statement_audit.record(call, outcome, cleared)
+        if lane.peer is not None:
+            is_routine = isinstance(outcome, Result) and kind in _AUDITED_ONLY_IF_DENIED
+            if not is_routine or cleared or lane.audited:
+                on_demand.statement_audit.record(call, outcome, cleared)
         if outcome is None:
             return
 
