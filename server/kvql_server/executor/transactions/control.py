@@ -206,13 +206,13 @@ async def _commit(call: Call) -> Result:
         # Clients know that this error leaves the transaction open. Otherwise, their next statement would commit.
         raise errors.error(errors.TRANSACTION_ABORTED, "a preview cannot be committed", hint="end it with ROLLBACK")
     call.work.check()
-    if (result := end_without_writes(call.lane)) is not None:
+    has_writes = bool(transaction.writes)
+    if not has_writes and (result := end_without_writes(call.lane)) is not None:
         call.work.saw(result.revision)
         return result
     # remove expired pairs in small steps now; otherwise, the commit would remove all of them at once
     if transaction.guards.has_ranges:
         await time_slices.expiry(call)
-    has_writes = bool(transaction.writes)
     if has_writes:
         transaction.writes.origin = call.lane.origin.text
         if call.request.call_id:

@@ -102,7 +102,9 @@ class Prepared:
     def enter(self, io: Reader, current: Policy) -> bool:
         """Return whether everything that the function relies on is unchanged. If so, get ``io`` ready for it."""
         version = current.version
-        if not self.stamp.holds(current) or (self.related and not io.sees(self.related, io.look_up)):
+        if version is not self.version and not self.stamp.holds(current):
+            return False
+        if self.related and not io.sees(self.related, io.look_up):
             return False
         if not io.enter(self.relied, self.opened):
             return False
