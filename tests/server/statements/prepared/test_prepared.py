@@ -40,8 +40,8 @@ def answered(monkeypatch):
     """Count the results that prepared functions return."""
     counts, run = Counter(), plan_cache.Statement.run
 
-    def counting(self, io, values):
-        result = run(self, io, values)
+    def counting(self, *arguments):
+        result = run(self, *arguments)
         counts["prepared"] += result is not None
         return result
 
