@@ -35,12 +35,12 @@ def ann(store: Store) -> Session:
 )
 def test_each_right_is_needed(store: Store, ann: Session, accident: str, rights: list[str]) -> None:
     state = store.state()
-    undo = store.happen(accident)
     for right in rights:
         store(f"GRANT {right} TO ann")
+    undo = store.happen(accident)
     for right in rights:
         lesser = right.replace("WRITE", "READ").replace("ADMIN", "WRITE")
-        store(f"REVOKE {right} FROM ann; GRANT {lesser} TO ann")
+        store(f"GRANT {lesser} TO ann; REVOKE {right} FROM ann")
         for text in (undo, f"{undo} ON CONFLICT DO NOTHING", f"DRY RUN {undo}", f"EXPLAIN {undo}"):
             assert ann.refusal(text).sqlstate == "42501"
         assert [allowed for allowed, *_ in store(f"CHECK ACCESS AS ann {undo}")] == [False]

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import closing
 from copy import copy
+from itertools import chain
 from typing import Any, Final
 
 import msgspec
@@ -26,7 +27,7 @@ from kvql.protocol import phrases
 from kvql.support.recent import Recent
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog import cache_helpers
+from kvql_server.catalog import access_periods, cache_helpers
 from kvql_server.catalog.records import ADMIN as ADMINISTRATOR
 from kvql_server.catalog.records import (
     BUILT_IN,
@@ -37,12 +38,14 @@ from kvql_server.catalog.records import (
     Dropped,
     Grant,
     Namespace,
+    Period,
     Role,
     User,
     encode,
 )
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Pause, at_once
 from kvql_server.model import validation
+from kvql_server.model.history_horizon import NEVER, Horizon
 from kvql_server.model.permitted_key_ranges import Keys, Reach
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
@@ -97,6 +100,10 @@ class Subject(NamedTuple):
     grants: tuple[Grant, ...]
     """The rights on all namespaces."""
     temporary: str = ""
+    memberships: tuple[Period, ...] = ()
+    """The periods in which grants to the user's own name, and to present or former roles, have applied."""
+    periods: tuple[Period, ...] = ()
+    """The periods in which the user has had rights on all namespaces."""
 
     def owns(self, record: Namespace) -> bool:
         return record.owner == self.name and record.owner_id == self.id
@@ -151,6 +158,8 @@ class Rights(NamedTuple):
     published: int = 0
     """If this is not 0, the user sees only later revisions: the history before the namespace became public is hidden
     from gateways."""
+    horizon: Horizon | None = None
+    """How far back the user may read. It is None if the user's grants are as old as the namespace."""
 
 
 _ALL: Final = Rights(ADMIN)
@@ -172,7 +181,11 @@ def rights_on(subject: Subject, record: Namespace) -> Rights:
     # gateways do not see what was in the namespace before it became public, unless another grant is for all keys
     hidden = BY_GATEWAY in grants and all(g is BY_GATEWAY or g.prefix for g in grants)
     published = record.published if hidden else 0
-    return Rights(max(g.right for g in grants), None if writes is None else Reach(reads, writes), published)
+    periods = [*subject.periods, *access_periods.through(subject.memberships, record.grants, record.periods)]
+    if periods and BY_GATEWAY in grants:
+        periods.append(Period(GATEWAY, since=record.published, time=NEVER))
+    horizon = access_periods.horizon(periods, record.since)
+    return Rights(max(g.right for g in grants), None if writes is None else Reach(reads, writes), published, horizon)
 
 
 def _new_options(settings: Settings) -> dict[str, Any]:
@@ -235,12 +248,18 @@ class Access:
         known = self._subjects.get(name)
         if known is not None and known[0] is user and list(map(id, known[1])) == list(map(id, held.values())):
             return known[2]
+        memberships = access_periods.memberships(name, user, {one: role.id for one, role in held.items()})
+        former = {one.to for one in user.memberships}.difference(held)
+        holders = [user, *held.values(), *[await self.catalog.role(transaction, one) for one in sorted(former)]]
+        periods = [access_periods.through(memberships, one.grants, one.periods) for one in holders if one is not None]
         subject = Subject(
             name,
             user.id,
             user.is_admin or any(ADMINISTRATOR in role.perms for role in held.values()),
             frozenset({(name, user.id), *((name, role.id) for name, role in held.items())}),
             (*user.grants, *(grant for role in held.values() for grant in role.grants)),
+            memberships=tuple(memberships),
+            periods=tuple(chain.from_iterable(periods)),
         )
         self._subjects[name] = user, list(held.values()), subject
         return subject
@@ -327,6 +346,7 @@ class Access:
         if right == WRITE and (record.view or record.materialized):
             _check_view_write(principal, name, record)
         transaction.open(name, record.storage_of(name), rights.reach, record.conversion)
+        transaction.names.horizons[name] = rights.horizon
         if record.constrained and right > READ:
             transaction.writing.constrain(name)
         if record.has_collections:
@@ -576,6 +596,7 @@ class Access:
                 if right == WRITE and (record.view or record.materialized):
                     _check_view_write(principal, name, record)
                 transaction.open(name, record.storage_of(name), rights.reach, record.conversion)
+                transaction.names.horizons[name] = rights.horizon
                 if record.constrained and right > READ:
                     transaction.writing.constrain(name)
                 if record.has_collections:

@@ -33,6 +33,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, at_once, me
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.row_layouts import UNCOMMITTED, Conversion, Scrub, Step
 from kvql_server.engines.sizes import PAIR_BYTES
+from kvql_server.model.history_horizon import NEVER
 from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.transaction import Transaction
 
@@ -97,6 +98,26 @@ class Grant(msgspec.Struct, frozen=True, omit_defaults=True):
     prefix: str = ""
     id: int = 0
     """The id of the user or role. A later user of the same name has another id, and so none of these rights."""
+
+
+UNDATED: Final = NEVER - 1
+"""Stands for the revision and time of the commit that stores a period. ``decode_entry`` fills in the real ones."""
+
+
+class Period(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The commits between which ``to`` had a grant on a prefix, or between which a user had the role ``to``."""
+
+    to: str
+    id: int = 0
+    prefix: str = ""
+    since: int = 0
+    time: int = 0
+    """The time of the commit ``since``."""
+    until: int = NEVER
+
+    def dated(self, revision: int, time: int) -> Period:
+        begun = replace(self, since=revision, time=time) if self.since == UNDATED else self
+        return replace(begun, until=revision) if self.until == UNDATED else begun
 
 
 class Field(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -383,6 +404,8 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     (``collections.orphaned_member_cleanup``)."""
     has_large_hashes: bool = False
     """Whether one of them ever was a hash. Only then does a query for fields look for heads."""
+    periods: tuple[Period, ...] = ()
+    """When the grants began, and when earlier ones ended. See ``access_periods``."""
 
     @property
     def query(self) -> View | None:
@@ -543,6 +566,7 @@ class Role(msgspec.Struct, frozen=True, omit_defaults=True):
     created."""
     grants: tuple[Grant, ...] = ()
     """The rights on all namespaces (``GRANT … ON NAMESPACE *``)."""
+    periods: tuple[Period, ...] = ()
 
 
 class OldPassword(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -573,6 +597,9 @@ class User(msgspec.Struct, frozen=True, omit_defaults=True):
     can_login: bool = True
     suspensions: int = 0
     """How often the user was set to NOLOGIN. A refresh token from before the last time stays invalid after LOGIN."""
+    periods: tuple[Period, ...] = ()
+    memberships: tuple[Period, ...] = ()
+    """When the user got each role, and when earlier memberships ended."""
     old: OldPassword | None = None
 
     def by_password(self) -> list[User]:
@@ -618,6 +645,10 @@ def decode(value: Any, kind: type[_Record], revision: int = 0, time: int = 0) ->
         record = _completed(record, revision, time)
     elif kind is Dropped:
         record = replace(record, namespace=_completed(record.namespace, revision, time))
+    elif kind is not Sequence and revision:
+        record = replace(record, periods=tuple([one.dated(revision, time) for one in record.periods]))
+        if kind is User and record.memberships:
+            record = replace(record, memberships=tuple([one.dated(revision, time) for one in record.memberships]))
     return cast("_Record", record)
 
 
@@ -634,6 +665,8 @@ def _completed(record: Namespace, revision: int, time: int) -> Namespace:
     if revision and record.changes and not record.changes[-1].revision:
         changes = [one if one.revision else replace(one, revision=revision, time=time) for one in record.changes]
         record = replace(record, changes=tuple(changes))
+    if revision and record.periods:
+        record = replace(record, periods=tuple([one.dated(revision, time) for one in record.periods]))
     return record
 
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
+from kvql_server.model.history_horizon import Horizon
 from kvql_server.model.permitted_key_ranges import Range, Reach
 
 
 class Names:
     """Translates between the name of a namespace and its *storage*, under which the engine keeps its pairs."""
 
-    __slots__ = ("opened", "reaches", "storages", "with_collections")
+    __slots__ = ("horizons", "opened", "reaches", "storages", "with_collections")
 
     def __init__(self) -> None:
         self.storages: dict[str, str] = {}
@@ -21,6 +22,8 @@ class Names:
         self.opened: dict[str, Reach | None] = {}
         """The namespaces that the current statement uses, and the keys that the user may read and write there. None
         means all keys."""
+        self.horizons: dict[str, Horizon | None] = {}
+        """How far back the user may read the history of each opened namespace. None means without limit."""
         self.with_collections: set[str] = set()
         """The opened namespaces that can have heads, which a result must not show as they are."""
 

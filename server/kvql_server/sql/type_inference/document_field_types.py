@@ -128,7 +128,8 @@ async def members_of(
 ) -> Members:
     """Return the members in the pairs of an open namespace that the user may read. This adds no guards."""
     storage, writes = transaction.storage(namespace), transaction.writes
-    place = storage, record.since, tuple(transaction.readable(namespace)), parent, with_history, record.conversion
+    view = record.conversion, transaction.names.horizons.get(namespace) if with_history else None
+    place = storage, record.since, tuple(transaction.readable(namespace)), parent, with_history, view
     members: Members
     known = writes.seen.get(place) or (await _committed(transaction, call, namespace, place), None, 0, 0)
     members, followed, done, offset = known

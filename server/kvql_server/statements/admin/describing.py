@@ -274,6 +274,8 @@ async def _history(transaction: Transaction, call: Call, name: str, record: Name
     storage, reach = record.storage_of(name), transaction.reach(name)
     beginnings = [await call.engine.find_oldest(one) for one in record.storages(storage)]
     revision, time = max(beginnings, key=lambda beginning: beginning[0])
+    if (horizon := transaction.names.horizons.get(name)) is not None and horizon.latest > revision:
+        return {"oldest": f"revision {horizon.latest}, when your access began"}
     if time is None or revision <= record.since:
         return {"oldest": "the creation of the namespace"}
     if reach is not None and reach.reads is not None:

@@ -17,6 +17,7 @@ from kvql.language.names import sql_name, sql_table
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import KEY_BYTES_MAX, quote
+from kvql_server.catalog import access_periods
 from kvql_server.catalog.auth import ADMIN, BY_GATEWAY, NAMES, rights_on
 from kvql_server.catalog.records import ADMIN as ADMINISTRATOR
 from kvql_server.catalog.records import NAMESPACE, ROLE, USER, Grant, Namespace, Role, User, encode
@@ -62,7 +63,8 @@ async def grant(transaction: Transaction, call: Call) -> Result:
             f"namespace {name} has too many grants (the limit is {GRANTS_MAX:,})",
             hint="grant the privileges to a role instead of to individual users",
         )
-    record = msgspec.structs.replace(record, grants=changed)
+    periods = access_periods.after_grants(record.periods, record.grants, changed)
+    record = msgspec.structs.replace(record, grants=changed, periods=periods)
     transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(record), None)
     await call.access.follow_cache(transaction, call.principal, name, record, command.grantee if command.revoke else "")
     return Result(notices=await _left(transaction, call, record, rights) if command.revoke else [])
@@ -78,7 +80,8 @@ async def _everywhere(transaction: Transaction, call: Call, rights: Sequence[int
         perms = () if command.revoke else (ADMINISTRATOR,)
         rights = [right for right in rights if right != ADMIN]
     grants = _changed(call, holder.grants, rights, prefix, holder.id)
-    changed: User | Role = msgspec.structs.replace(holder, perms=perms, grants=grants)
+    periods = access_periods.after_grants(holder.periods, holder.grants, grants)
+    changed: User | Role = msgspec.structs.replace(holder, perms=perms, grants=grants, periods=periods)
     kind = USER if isinstance(holder, User) else ROLE
     transaction.put(SYSTEM_NAMESPACE, kind + command.grantee, encode(changed), None)
     if perms != holder.perms and command.revoke:

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from contextlib import closing
 
-import msgspec
-
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.names import nearest, quoted, short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
+from kvql_server.catalog import access_periods
 from kvql_server.catalog.records import ADMIN, BUILT_IN, KNOWN, ROLE, USER, Role, User, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model import common_errors
@@ -39,6 +38,11 @@ async def drop(transaction: Transaction, call: Call) -> Result:
     if role is None:
         raise await unknown(transaction, call, name, "role")
     transaction.delete(SYSTEM_NAMESPACE, ROLE + name)
+    for member, user in await call.access.catalog.users(transaction):
+        await call.work.turn()
+        if user.roles.get(name) == role.id:
+            others = {one: id for one, id in user.roles.items() if one != name}
+            put_user(transaction, member, access_periods.with_roles(user, others))
     if is_administrator(role):
         await keep_administrator(transaction, call)
     return Result()
@@ -65,7 +69,7 @@ async def grant(transaction: Transaction, call: Call) -> Result:
     roles = {name: id for name, id in user.roles.items() if name != command.role}
     if not command.revoke:
         roles[command.role] = role.id
-    put_user(transaction, command.grantee, msgspec.structs.replace(user, roles=roles))
+    put_user(transaction, command.grantee, access_periods.with_roles(user, roles))
     if command.revoke and is_administrator(role):
         await keep_administrator(transaction, call)
     return Result()

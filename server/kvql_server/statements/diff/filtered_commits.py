@@ -168,7 +168,7 @@ class ChosenCommits:
             first = command.first
             last = command.last if command.HasField("last") else first
             check_numbers(first, last, self._transaction.revision)
-        selection = Selection(self._call, first, last, self._sight.subject)
+        selection = Selection(self._call, first, last, self._sight.subject, has_range=command.HasField("first"))
         await selection.read(asking, command.where)
         self._chosen = selection.chosen
         self.named_keys = selection.named_keys

@@ -105,7 +105,7 @@ class CatalogChanges:
 
     async def _shown_name(self, named: Named) -> str | None:
         table = self._sight.table_of(*named, self._last)
-        # a gateway must not see a definition from the time before the table became public
+        # nobody may see a definition from before their access began
         if table is None or table.since > max(self._before, table.record.since):
             return None
         return table.name
@@ -129,6 +129,8 @@ class Commits:
 
     async def prepare(self) -> list[Notice]:
         """Find the changed namespaces, and name those whose history has ended. Raise 72000 if there are no others."""
+        if (error := await self._sight.hidden_change(range(self._before + 1, self._last + 1))) is not None:
+            raise error
         self._catalog = await CatalogChanges.read(self._sight, self._before, self._last)
         self.redefinitions = await self._catalog.redefinitions()
         ended: list[tuple[history_visibility.Table, int]] = []

@@ -168,7 +168,9 @@ async def _open(transaction: Transaction, call: Call, command: pb.ShowDiffComman
             table = former
         if isinstance(table.reader, as_of.AsOf):
             closing.callback(table.reader.close)
-            await table.reader.check_kept(namespace, keys_of(command)[0])
+            asked, _ = keys_of(command)
+            table.reader.check_access(namespace, asked.keys, asked.start, asked.end)
+            await table.reader.check_kept(namespace, asked)
             steps += count_steps(state.as_of.revision) + count_steps(state.as_of.timestamp)
         if table.is_current:
             table.freeze()

@@ -11,10 +11,12 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines import base
 from kvql_server.engines.base import Snapshot
+from kvql_server.model.history_horizon import before_access
 from kvql_server.model.permitted_key_ranges import Keys
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps
+from kvql_server.sql.history.hidden_changes import first_hidden
 from kvql_server.statements.watching import events, members, positions, replicas, rights
 from kvql_server.statements.watching.positions import Start, View
 from kvql_server.statements.watching.running_watches import watches_of
@@ -49,6 +51,8 @@ async def watch(transaction: Transaction, call: Call) -> Result:
     keys = None if reach is None else reach.reads
     if view is not None:
         _check_view(call, namespace, record, keys, view)
+    if command.HasField("from_revision"):
+        await _check_horizon(transaction, call, namespace, record)
     where = command.where if command.HasField("where") else None
     condition = await time_slices.aside(
         call.work,
@@ -99,6 +103,20 @@ def _check_position(command: pb.WatchCommand, call: Call, namespace: str, since:
         )
     if command.after_key and not command.HasField("from_revision"):
         raise errors.error(errors.INVALID, "after_key requires from_revision")
+
+
+async def _check_horizon(transaction: Transaction, call: Call, namespace: str, record: Namespace) -> None:
+    """Raise 72000 if a watch would begin before the user's access, or replay a change from before a later grant."""
+    horizon = transaction.names.horizons.get(namespace)
+    if horizon is None:
+        return
+    after = call.request.watch.from_revision
+    if after < horizon.earliest:
+        raise before_access(namespace, horizon.earliest)
+    revisions = range(after + 1, transaction.revision + 1)
+    storage = record.storage_of(namespace)
+    if late := await first_hidden(transaction.snapshot, storage, record, horizon, revisions, call.work.turn):
+        raise before_access(namespace, late.revision)
 
 
 def _check_view(call: Call, namespace: str, record: Namespace, keys: Keys | None, view: View) -> None:

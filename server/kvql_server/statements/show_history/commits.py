@@ -83,14 +83,14 @@ async def described(sight: Sight, parts: Mapping[str, Summary], of: str) -> Comm
 
 async def _counts(sight: Sight, table: Table, summary: Summary) -> Mapping[str, int]:
     removed = "expired" if summary.expired else "deleted"
-    if table.reach is None:
+    if table.shows_all_of(summary.revision):
         erased = {"erased": summary.erased}
         return {"inserted": summary.inserted, "updated": summary.updated, removed: summary.deleted} | erased
     counts = Counter[str]()
     async for page in sight.snapshot.changes(table.storage, summary.revision - 1, summary.revision):
         await sight.call.work.turn()
         for change in page:
-            if not table.reach.hides(change.key):
+            if not table.hides(change.key, summary.revision):
                 counts[removed if change.entry is None else "inserted" if change.previous is None else "updated"] += 1
     return counts
 
@@ -117,7 +117,10 @@ async def _statements(sight: Sight, summary: Summary, definitions: _Definitions)
         tables = await sight.named(name, summary.revision)
         if not tables and is_of_catalog(name):
             return True
-        return all(sight.shows_text(one, summary.meta.time) for one in tables or [definitions.created.get(name)])
+        return all(
+            sight.shows_text(one, summary.revision, summary.meta.time)
+            for one in tables or [definitions.created.get(name)]
+        )
 
     lines = commit_statement_format.parsed(summary.meta.statements)
     hidden = {name for line in lines for name in line.names if not await may_read(name)}

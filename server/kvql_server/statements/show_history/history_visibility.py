@@ -6,14 +6,17 @@ from bisect import bisect_right
 from itertools import pairwise
 from typing import Final, NamedTuple, Self
 
+from kvql.errors import Error
 from kvql.language.full_names import is_temporary
 from kvql_server.catalog import schemas
 from kvql_server.catalog.auth import Subject, rights_on
 from kvql_server.catalog.records import NAMESPACE, SCHEMA, Namespace, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Removed
+from kvql_server.model.history_horizon import NEVER, Horizon, before_access
 from kvql_server.model.permitted_key_ranges import Reach, prefix_end
 from kvql_server.request.context import Call
 from kvql_server.sql.history import retention
+from kvql_server.sql.history.hidden_changes import first_hidden
 from kvql_server.transaction import Transaction
 
 _SINGLE_MAX: Final = 32
@@ -28,6 +31,18 @@ class Table(NamedTuple):
     record: Namespace
     since: int
     reach: Reach | None = None
+    horizon: Horizon | None = None
+    """If access to some keys began later than to others, ``since`` is that of the earliest."""
+
+    def hides(self, key: str, revision: int) -> bool:
+        """Return whether the user may not see that a commit has changed a key."""
+        if self.reach is not None and self.reach.hides(key):
+            return True
+        return self.horizon is not None and revision <= self.horizon.of(key)
+
+    def shows_all_of(self, revision: int) -> bool:
+        """Return whether the user may see all the changes that a commit has made here."""
+        return self.reach is None and (self.horizon is None or revision > self.horizon.latest)
 
     @property
     def storage(self) -> str:
@@ -67,11 +82,22 @@ class Sight:
             rights = rights_on(sight.subject, record)
             if rights.right and not is_temporary(name):
                 hides_keys = rights.reach is not None and rights.reach.reads is not None
-                table = Table(name, record, max(record.since, rights.published), rights.reach if hides_keys else None)
+                since = max(record.since, rights.published, 0 if rights.horizon is None else rights.horizon.earliest)
+                table = Table(name, record, since, rights.reach if hides_keys else None, rights.horizon)
                 sight.tables[table.storage] = table
                 sight.existing.append((name, record))
                 transaction.open(name, table.storage, rights.reach, record.conversion)
         return sight
+
+    async def hidden_change(self, revisions: range, times: range = range(-NEVER, NEVER)) -> Error | None:
+        """Return the error 72000 if some of these commits changed keys before the user's access to them began."""
+        for storage, table in self.tables.items():
+            if table.horizon is not None:
+                pause = self.call.work.turn
+                late = await first_hidden(self.snapshot, storage, table.record, table.horizon, revisions, pause, times)
+                if late is not None:
+                    return before_access(table.name, late.revision)
+        return None
 
     def table_of(self, name: str, record: Namespace, revision: int) -> Table | None:
         """Return the namespace that had this record at a revision, if the user may see that commit."""
@@ -134,9 +160,9 @@ class Sight:
                 found.setdefault(key, []).append(entry)
         self._records |= found
 
-    def shows_text(self, table: Table | None, time: int) -> bool:
-        """Return whether the user may read a text from this time that names the namespace."""
-        return table is not None and table.reach is None and self.is_kept(table, time)
+    def shows_text(self, table: Table | None, revision: int, time: int) -> bool:
+        """Return whether the user may read a text from this commit that names the namespace."""
+        return table is not None and table.shows_all_of(revision) and self.is_kept(table, time)
 
     def is_kept(self, table: Table, time: int) -> bool:
         """Return whether the period of a namespace's history includes this time."""

@@ -87,7 +87,7 @@ class Keys:
         for table in filter(self._is_asked, commit.tables):
             async for page in sight.snapshot.changes(table.storage, commit.revision - 1, commit.revision):
                 await sight.call.work.turn()
-                shown = [change for change in page if self._shows(table, change.key)]
+                shown = [change for change in page if self._shows(table, change.key, commit.revision)]
                 if shown:
                     yield [self._changed(table, one.key, one.entry or one.previous) for one in shown]
 
@@ -109,7 +109,7 @@ class Keys:
                     for key, state in page:
                         if type(state) is not Removed or key != last.key:  # a removal has the columns of its row
                             last = self._changed(table, key, state)
-                        if state.revision > table.since and self._shows(table, key):
+                        if state.revision > table.since and self._shows(table, key, state.revision):
                             found.setdefault(state.revision, []).append(last)
         self._by_revision = found
         self._revisions = sorted(found)
@@ -125,8 +125,8 @@ class Keys:
     def _is_asked(self, table: Table) -> bool:
         return self._of in ("", table.name) and table.record.view is None
 
-    def _shows(self, table: Table, key: str) -> bool:
-        return self._path.holds(key) and (table.reach is None or not table.reach.hides(key))
+    def _shows(self, table: Table, key: str, revision: int) -> bool:
+        return self._path.holds(key) and not table.hides(key, revision)
 
     def _changed(self, table: Table, key: str, entry: Any) -> Changed:
         primary_key = self._primary_key

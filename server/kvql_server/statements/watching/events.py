@@ -22,6 +22,7 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.collections.heads import marked_summary, summary
 from kvql_server.engines.base import Change, Commit, Page, WholeEntry
 from kvql_server.engines.sizes import run_bytes
+from kvql_server.model.history_horizon import Horizon
 from kvql_server.model.permitted_key_ranges import Keys, Reach
 from kvql_server.request import expiry_column, time_slices
 from kvql_server.request.context import Call
@@ -125,16 +126,21 @@ class Condition:
         self.asked = bytes([self.whole, self.expiring, self.is_replica]) + asked
         self.keys: Keys | None = None
         """The keys that the user may read; None for all."""
+        self.horizon: Horizon | None = None
         self._asked = self.asked
         self._builder = builder
         self._function: Callable[[Page], list[bool]] | None = None
         if code:
             self._function = expressions.test_function(builder, code)
 
-    def limit(self, reach: Reach | None) -> None:
-        """Give no events for keys that the user may not read. Only watches with the same rights share their events."""
+    def limit(self, reach: Reach | None, horizon: Horizon | None = None) -> None:
+        """Give no events for keys that the user may not read. Only watches with the same rights share their events.
+
+        Pass the ``horizon`` if the user has got more keys, because the watch may still be behind that grant."""
         self.keys = None if reach is None else reach.reads
-        self.asked = self._asked if self.keys is None else repr(self.keys.ranges).encode() + b"\0" + self._asked
+        self.horizon = horizon
+        rights = (None if self.keys is None else self.keys.ranges, horizon)
+        self.asked = self._asked if rights == (None, None) else repr(rights).encode() + b"\0" + self._asked
 
     def more(self, entry: Any) -> Row:
         """Return what the client wants to know of a pair, in addition to the usual columns."""
@@ -248,6 +254,8 @@ async def rows(changes: Sequence[CommitChange], where: Condition, work: Work) ->
     asked = [pair for pair in changes if everything or holds(pair[1].key)]
     if keys is not None:
         asked = [pair for pair in asked if pair[1].key in keys]
+    if (horizon := where.horizon) is not None:
+        asked = [pair for pair in asked if pair[0].revision > horizon.of(pair[1].key)]
     if where.collections is not None:
         asked = members.of_changes(asked, where.collections)
     if not asked:

@@ -28,6 +28,7 @@ from kvql.errors import Error
 from kvql_server.catalog.records import ColumnChange, Namespace
 from kvql_server.engines import base, peers
 from kvql_server.engines.base import Page, Snapshot
+from kvql_server.model.history_horizon import Horizon
 from kvql_server.model.permitted_key_ranges import Reach
 from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
@@ -403,7 +404,7 @@ class Watcher:
             if self._since and (since != self._since or self._storage_of(record) != self._storage):
                 raise dropped(self.namespace, again=since > 0)
             self._since = since
-            self._check_keys(transaction.reach(self.namespace))
+            self._check_keys(transaction.reach(self.namespace), transaction.names.horizons.get(self.namespace))
             if self._where.is_replica and record is not self._record:
                 replicas.check_shape(self.namespace, record, self._view.shape)
             if call.request.watch.HasField("where") and _last_change(record) > _last_change(self._record):
@@ -421,7 +422,7 @@ class Watcher:
         finally:
             transaction.close()
 
-    def _check_keys(self, reach: Reach | None) -> None:
+    def _check_keys(self, reach: Reach | None, horizon: Horizon | None) -> None:
         before = self._where.keys
         keys = None if reach is None else reach.reads
         if keys == before:
@@ -429,7 +430,7 @@ class Watcher:
         if not self.follows_rights:
             prefixes = ("",) if before is None else tuple([start for start, _ in before.ranges])
             rights.check_change(self.namespace, prefixes, keys, ends_on_grant=self._call.request.watch.end_on_grant)
-        self._where.limit(reach)
+        self._where.limit(reach, horizon)
         self._view = self._view._replace(prefixes=rights.prefixes_of(keys))
 
     def look_again(self) -> None:

@@ -12,7 +12,7 @@ from kvql.language.full_names import PUBLIC, schema_of
 from kvql.language.names import listed, short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog import schemas
+from kvql_server.catalog import access_periods, schemas
 from kvql_server.catalog.auth import ADMIN, READ, WRITE
 from kvql_server.catalog.records import NAMESPACE, Grant
 from kvql_server.catalog.schemas import CREATE, EVERYBODY, USAGE
@@ -59,9 +59,11 @@ async def _on_schema(changes: Schema, command: pb.GrantSchemaCommand) -> None:
         rights.add(CREATE)
         for table in await schemas.names_in(transaction, command.name, NAMESPACE):
             await changes.call.work.turn()
-            old = (await changes.get(table)).grants
-            if any(one.to == grantee for one in old):
-                await changes.change(table, grants=tuple([one for one in old if one.to != grantee]))
+            old = await changes.get(table)
+            left = tuple([one for one in old.grants if one.to != grantee])
+            if left != old.grants:
+                periods = access_periods.after_grants(old.periods, old.grants, left)
+                await changes.change(table, grants=left, periods=periods)
                 changes.notices[:] = [Notice(f"{grantee} also loses all privileges on the tables in this schema")]
     kept = [one for one in record.grants if one.to != grantee or one.right not in rights]
     added = [] if command.revoke else [Grant(grantee, right, id=number) for right in sorted(rights)]

@@ -370,7 +370,8 @@ class Commits:
     def may_read(self, relation: Relation) -> bool:
         """Return whether the user may read all keys of a namespace, with their history."""
         rights = rights_on(self.user, relation.record)
-        return bool(rights.right) and not rights.published and (rights.reach is None or rights.reach.reads is None)
+        is_late = rights.published or (rights.horizon is not None and rights.horizon.latest > self.before)
+        return bool(rights.right) and not is_late and (rights.reach is None or rights.reach.reads is None)
 
     @property
     def revisions(self) -> list[int]:

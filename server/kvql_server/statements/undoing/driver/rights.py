@@ -7,6 +7,7 @@ from typing import NamedTuple
 from kvql import errors
 from kvql.errors import Error
 from kvql_server.catalog.auth import ADMIN, NAMES, WRITE, Rights, lacking, refused, rights_on
+from kvql_server.model.history_horizon import before_access
 from kvql_server.statements.undoing.catalog import sequences
 from kvql_server.statements.undoing.catalog.catalogs import Id, Relation
 from kvql_server.statements.undoing.driver.commits import Commits
@@ -53,6 +54,12 @@ async def _check_need(commits: Commits, need: Need) -> None:
         raise _denied(commits, "the undo would change a namespace on which you have no privileges")
     if rights.right < need.right:
         raise lacking(name, record, commits.user.name, need.right)
+    if (horizon := rights.horizon) is not None and horizon.latest > commits.before:
+        if need.right == ADMIN:
+            raise before_access(name, horizon.latest)
+        async for page in Trails(commits, relation.storage).episodes():
+            if (start := max([horizon.of(key) for key, _ in page], default=0)) > commits.before:
+                raise before_access(name, start)
     if rights.reach is not None:
         async for page in Trails(commits, relation.storage).episodes():
             if not all(rights.reach.may_write(key) for key, _ in page):

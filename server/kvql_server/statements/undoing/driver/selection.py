@@ -31,7 +31,7 @@ from kvql_server.sql.history import retention
 from kvql_server.sql.history.undo_records import UndoRecord
 from kvql_server.statements.read.history_columns import ERASED, ORIGIN, TOTALS
 from kvql_server.statements.show_history.commits import Commit, described, fullest
-from kvql_server.statements.show_history.condition import Condition, inputs_of
+from kvql_server.statements.show_history.condition import EVER, Condition, inputs_of
 from kvql_server.statements.show_history.history_visibility import Sight, Table
 from kvql_server.statements.show_history.named_keys import NamedKeys
 from kvql_server.statements.show_history.undone import Replay, Reverted, is_undo
@@ -154,6 +154,7 @@ class Selection:
         for end in range(until, after, -_WINDOW):
             commits = await self._listed(max(after, end - _WINDOW), end)
             await self._add(commits, await self._matching(commits))
+        await self._check_horizon(wanted, until)
         if skips_undone and self._matches:
             replay = await Replay.read(self._sight, min(self._matches) - 1, transaction.writes)
             self.reverted = await replay.run(self._matches)
@@ -173,6 +174,19 @@ class Selection:
             changed = self._sight.snapshot.changed(storage)
             if oldest > max(wanted, table.since) and (changed is None or changed > wanted):
                 self._shortened.append(table.name)
+
+    async def _check_horizon(self, after: int, until: int) -> None:
+        """Refuse a selection that reaches back before the user's access began. One without a start begins there."""
+        times = EVER if self._condition is None else self._condition.times
+        error = await self._sight.hidden_change(range(after + 1, until + 1), times)
+        if error is None:
+            return
+        if self._has_range or after or times.start > EVER.start:
+            raise error
+        for revision in self._matches:  # a commit that the user sees in one table may be hidden in another
+            if (partly := await self._sight.hidden_change(range(revision, revision + 1))) is not None:
+                raise partly
+        self.of_condition.append(Notice(f"older commits were not searched, because {error.message}", error.hint))
 
     def is_unrelated_cache(self, table: Table) -> bool:
         """Return whether a table keeps no history, and the chosen commits have only written other tables."""
@@ -213,7 +227,10 @@ class Selection:
         reads = self._inputs
         is_by_meta = reads - {"revision", "time", ""} <= _OF_META
         is_each_tested = not reads <= _OF_META | _OF_CONTENT
-        special = {SYSTEM_NAMESPACE, *[storage for storage, one in self._sight.tables.items() if one.reach is not None]}
+        special = {
+            SYSTEM_NAMESPACE,
+            *[storage for storage, one in self._sight.tables.items() if one.reach or one.horizon],
+        }
         groups: dict[Hashable, list[int]] = {}
         definitions = 0  # a change of the catalog can change the names that later commits show
         async for piece in self._call.work.pieces(list(commits.items())):
