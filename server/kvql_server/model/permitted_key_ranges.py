@@ -77,7 +77,7 @@ class Reach(NamedTuple):
     writes: Keys | None
 
     def hides(self, key: str) -> bool:
-        """Return True if the user may not read the key. Statements must then act as if the key did not exist."""
+        """Return True if the user may not read the key. A scan then leaves it out, and a lookup fails."""
         return self.reads is not None and key not in self.reads
 
     def reads_all_of(self, other: Reach | None) -> bool:
@@ -94,7 +94,7 @@ class Reach(NamedTuple):
 
 
 def denied(namespace: str, key: str | None = None, item: int = 1) -> Error:
-    """Return the error 42501 for a key, or a whole namespace, that the user may not write. ``item`` is the position of
+    """Return the error 42501 for a key, or a whole namespace, that the user may not use. ``item`` is the position of
     the key in the statement, counted from 1."""
     what, part = (f"namespace {namespace}", pb.PART_NAMESPACE) if key is None else (f"key {key}", pb.PART_KEY)
     return errors.error(

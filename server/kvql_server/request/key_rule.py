@@ -66,12 +66,12 @@ def rule_of(transaction: Transaction, namespace: str, record: Namespace) -> KeyR
 def check_keys(
     transaction: Transaction, namespace: str, record: Namespace, keys: Sequence[str], *, new: bool = False
 ) -> None:
-    """Raise 22023 for the first key that the namespace does not allow. ``new`` is true if the statement creates the
-    pairs."""
-    if record.options.get(KEYS) == ANY and not new:
-        return
-    if not validation.keys_are_valid(keys, allows_text(record), new):
+    """Raise 22023 for the first key that the namespace does not allow, and 42501 for one that the user may not read.
+    ``new`` is true if the statement creates the pairs."""
+    if (new or record.options.get(KEYS) != ANY) and not validation.keys_are_valid(keys, allows_text(record), new):
         validation.check_keys(keys, rule_of(transaction, namespace, record)._replace(new=new))
+    if transaction.names.reaches:
+        transaction.names.check_lookup(namespace, keys)
 
 
 async def change_rule(transaction: Transaction, call: Call, namespace: str, record: Namespace, *, text: bool) -> None:

@@ -16,6 +16,7 @@ from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.model import validation
+from kvql_server.model.permitted_key_ranges import denied
 from kvql_server.model.validation import KeyRule
 from kvql_server.request import expiry_column
 from kvql_server.request.context import Call
@@ -144,7 +145,8 @@ async def _get_each(transaction: Transaction, call: Call, keys: Sequence[str]) -
                 newest = max(newest, entry.revision)
             elif len(failures) < ERRORS_MAX:
                 rule = rule or rule_of(transaction, namespace, record)._replace(new=False)
-                error = validation.key_error(key, 1, rule) or missing(key, 1)
+                is_hidden = transaction.names.hides(transaction.storage(namespace), key)
+                error = validation.key_error(key, 1, rule) or (denied(namespace, key) if is_hidden else missing(key, 1))
                 error.statement = index
                 if call.lane.transaction is not None or call.request.on_error == pb.ON_ERROR_STOP:
                     raise error

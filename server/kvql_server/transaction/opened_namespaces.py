@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 from kvql_server.model.history_horizon import Horizon
-from kvql_server.model.permitted_key_ranges import Range, Reach
+from kvql_server.model.permitted_key_ranges import Range, Reach, denied
 
 
 class Names:
@@ -60,6 +60,15 @@ class Names:
         if reach is None or reach.reads is None:
             return ((start, end),)
         return reach.reads.within(start, end)
+
+    def check_lookup(self, namespace: str, keys: Iterable[str]) -> None:
+        """Raise 42501 if the user asks for a key outside their prefixes. Calling it missing would be a wrong answer."""
+        reach = self.reach(namespace)
+        if reach is None or reach.reads is None:
+            return
+        for item, key in enumerate(keys, 1):
+            if key not in reach.reads:
+                raise denied(namespace, key, item)
 
     def hides(self, storage: str, key: str) -> bool:
         reach = self.reaches.get(storage)

@@ -225,6 +225,8 @@ class Pairs:
         if not await self.readable():
             return None
         [key] = padded(self._record, (key,))
+        if self.transaction.names.reaches:
+            self.transaction.names.check_lookup(self.namespace, [key])
         if self.returned_fields is not None:
             self._note_returned([key])
         return await self.transaction.get(self.namespace, key)
@@ -243,6 +245,8 @@ class Pairs:
         if not await self.readable():
             return [function(key, None) for key in keys]
         keys = padded(self._record, keys)
+        if self.transaction.names.reaches:
+            self.transaction.names.check_lookup(self.namespace, keys)
         if self.returned_fields is not None:
             self._note_returned(keys)
         if len(keys) <= FEW_KEYS:

@@ -315,7 +315,7 @@ class _ShortPairs(Pairs):
         if self._is_keyed:
             [key] = padded(self._record, (key,))
         if self._reach is not None and self._reach.hides(key):
-            return None
+            raise Unusual  # the general path reports the error
         entry = self.short.read(self.storage, key)
         return entry if self._conversion is None else self._conversion.entry(entry)
 

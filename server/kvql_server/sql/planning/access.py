@@ -131,6 +131,9 @@ def read(scan: Scan, conditions: Sequence[Node]) -> Flow:
     has_subqueries = len(plain) < len(conditions)
     of_keys: Bindings = {}
     decided = choose_keys(scan, context.builder, plain, of_keys)
+    if context.hides_pairs and scan.path.keys and not context.describes:
+        # reading the value keeps the plan from being reused for other keys
+        context.transaction.names.check_lookup(table.namespace, sorted(scan.keys_to_read.value.keys or ()))
     conditions = [one for one in conditions if one not in decided]
     compared_with = [found for one in conditions for found in _with_subquery(one) if _needs_no_cast(scan, *found)]
     subquery = next((one for column, one in compared_with if column.plain is scan.keys), None)

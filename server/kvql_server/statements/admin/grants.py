@@ -57,6 +57,8 @@ async def grant(transaction: Transaction, call: Call) -> Result:
         )
     holder = await roles.existing(transaction, call, command.grantee)
     changed = _changed(call, record.grants, rights, prefix, holder.id)
+    if command.revoke and prefix and changed == record.grants:
+        await _refuse_exception(transaction, call, holder, record, rights, prefix)
     if len(changed) > max(GRANTS_MAX, len(record.grants)):
         raise errors.error(
             errors.LIMIT,
@@ -80,6 +82,8 @@ async def _everywhere(transaction: Transaction, call: Call, rights: Sequence[int
         perms = () if command.revoke else (ADMINISTRATOR,)
         rights = [right for right in rights if right != ADMIN]
     grants = _changed(call, holder.grants, rights, prefix, holder.id)
+    if command.revoke and prefix and grants == holder.grants:
+        await _refuse_exception(transaction, call, holder, Namespace(""), rights, prefix)
     periods = access_periods.after_grants(holder.periods, holder.grants, grants)
     changed: User | Role = msgspec.structs.replace(holder, perms=perms, grants=grants, periods=periods)
     kind = USER if isinstance(holder, User) else ROLE
@@ -102,6 +106,27 @@ def _changed(call: Call, grants: tuple[Grant, ...], rights: Sequence[int], prefi
         for one in grants
         if not (one.to == command.grantee and one.right in rights and (every or one.prefix == prefix))
     )
+
+
+async def _refuse_exception(
+    transaction: Transaction, call: Call, holder: User | Role, record: Namespace, rights: Sequence[int], prefix: str
+) -> None:
+    """Raise 55000 if a wider grant gives a right on a prefix. A REVOKE can't cut a part out of that grant."""
+    command = call.request.grant
+    if isinstance(holder, User):
+        grants = (await call.access.with_roles(transaction, command.grantee, holder)).grants_on(record)
+    else:
+        grants = (*[one for one in record.grants if (one.to, one.id) == (command.grantee, holder.id)], *holder.grants)
+    for wider in grants:
+        if wider.right >= min(rights) and prefix.startswith(wider.prefix):
+            raise errors.error(
+                errors.NOT_READY,
+                f"cannot revoke {NAMES[min(rights)]} on {quote(pattern_of(prefix))} from {command.grantee}, "
+                "because a wider grant includes it",
+                hint=f"the privilege comes from {written(wider, command.namespace, record, command.grantee)}; "
+                "revoke that grant, and then grant the prefixes that should remain",
+                part=pb.PART_PATTERN,
+            )
 
 
 async def _left(transaction: Transaction, call: Call, record: Namespace, rights: Sequence[int]) -> list[Notice]:

@@ -22,7 +22,7 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.model import validation
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps, uses
-from kvql_server.statements.keys import AT_ONCE_MAX, PUTS_AT_ONCE_MAX, UPDATE_HINT, exists, many, missing
+from kvql_server.statements.keys import AT_ONCE_MAX, PUTS_AT_ONCE_MAX, exists, many
 from kvql_server.statements.write.pair_validation import Admission
 from kvql_server.transaction import Transaction
 
@@ -253,9 +253,8 @@ def _admit(run: Run, admission: Admission, now: int, failures: dict[int, Error],
                 if run.mode == PUT and key in seen:
                     raise exists(key, item)
             except Error as e:
-                is_hidden = e.sqlstate == errors.PERMISSION_DENIED and admission.reach and admission.reach.hides(key)
                 e.item, e.part = e.item or item, e.part or pb.PART_VALUE
-                failures[index] = missing(key, item, UPDATE_HINT) if is_hidden and run.mode == UPDATE else e
+                failures[index] = e
                 break
             seen.add(key)
 
