@@ -63,6 +63,11 @@ class Feed:
         """The number of calls in a row that have failed."""
         return self._reconnector.failures
 
+    @property
+    def prefixes(self) -> tuple[str, ...]:
+        """The prefixes of the keys that the user may read, or none if the user may read all keys."""
+        return tuple(self._start.prefixes)
+
     def hurry(self) -> None:
         """Let ``follow`` return as soon as that wastes nothing. The next call then checks for all earlier commits."""
         self._ends_s = 0.0

@@ -73,6 +73,8 @@ class Replica:
         self._clock = ServerClock()
         self._store = ""
         """The id of the store whose revisions the copy has."""
+        self._prefixes: tuple[str, ...] = ()
+        """If the user may only read some keys, their prefixes."""
         self._revision = 0
         self._restores = 0
         self._lacks_pairs = False
@@ -124,13 +126,22 @@ class Replica:
             process.notice()
         calm_s = self._calm_s
         found = self._look_up(key)
-        if monotonic() > calm_s or self._calm_s is not calm_s:
-            return self._checked(self._look_up, key)
+        if monotonic() > calm_s or self._calm_s is not calm_s or (self._prefixes and not found):
+            return self._checked(self._look_up_permitted, key)
         return found
 
     def find_many(self, keys: list[str]) -> dict[str, Pair] | None:
         """Return the pairs with these keys, all of one moment."""
-        return self._checked(lambda: {key: pair for key in keys for pair in self._look_up(key)})
+        return self._checked(lambda: {key: pair for key in keys for pair in self._look_up_permitted(key)})
+
+    def _look_up_permitted(self, key: str) -> tuple[Pair, ...]:
+        """Look up a key, and refuse one outside the user's prefixes, as the server would."""
+        if self._prefixes and not key.startswith(self._prefixes):
+            message = f"permission denied for key {key}"
+            raise errors.error(errors.PERMISSION_DENIED, message, hint="SHOW GRANTS lists your rights").about(
+                subject=key
+            )
+        return self._look_up(key)
 
     def _look_up(self, key: str) -> tuple[Pair, ...]:
         pair = self._copy.pairs.get(key)
@@ -533,6 +544,7 @@ class Replica:
         self._lacks_pairs = differs and not is_other and keys.isdisjoint(self._copy.pairs)
         is_restored = bool(self._store) and (is_other or differs) and not self._lacks_pairs
         self._store = progress.store
+        self._prefixes = self._feed.prefixes
         self._feed.has_gone_back = False
         if is_restored:
             self._report_restore(progress.revision, keys)

@@ -5108,6 +5108,7 @@ class Progress(_message.Message):
     NEWEST_FIELD_NUMBER: _builtins.int
     PAIRS_FIELD_NUMBER: _builtins.int
     PAIR_BYTES_FIELD_NUMBER: _builtins.int
+    PREFIXES_FIELD_NUMBER: _builtins.int
     store: _builtins.str
     """The store's ID. A copy of a store has a different ID, because revisions can only be compared within one store."""
     since: _builtins.int
@@ -5140,6 +5141,12 @@ class Progress(_message.Message):
     Progress of a watch with WatchCommand.replica, and are 0 unless the user can read all keys.
     """
     pair_bytes: _builtins.int
+    @_builtins.property
+    def prefixes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """If the user can only read some keys, their prefixes. This is only set in the first Progress of a watch with
+        WatchCommand.replica, so that the replica doesn't report any other key as missing.
+        """
+
     def __init__(
         self,
         *,
@@ -5154,10 +5161,11 @@ class Progress(_message.Message):
         newest: _builtins.int = ...,
         pairs: _builtins.int = ...,
         pair_bytes: _builtins.int = ...,
+        prefixes: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["initial", b"initial", "key", b"key", "newest", b"newest", "now", b"now", "pair_bytes", b"pair_bytes", "pairs", b"pairs", "position", b"position", "revision", b"revision", "since", b"since", "store", b"store", "time", b"time"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["initial", b"initial", "key", b"key", "newest", b"newest", "now", b"now", "pair_bytes", b"pair_bytes", "pairs", b"pairs", "position", b"position", "prefixes", b"prefixes", "revision", b"revision", "since", b"since", "store", b"store", "time", b"time"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -304,6 +304,8 @@ def test_the_other_pairs_are_read_and_written_as_usual(right: str, steps: list[t
     for who, what in steps:
         if isinstance(what, pb.Request) and what.HasField("write") and not set(what.write.keys) <= set(VISIBLE):
             continue
+        if isinstance(what, pb.Request) and what.HasField("get") and not set(what.get.keys) <= set(VISIBLE):
+            continue
         revision = full.store.revision - back
         answered = full.step(who, what, revision)
         if who == "ann" and answered[-1][0] == "42501":

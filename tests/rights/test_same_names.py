@@ -38,7 +38,7 @@ def login(store: TimedStore, name: str) -> Session:
 
 
 def test_a_later_user_has_nothing_of_the_earlier_one(store: TimedStore) -> None:
-    store("CREATE USER ann PASSWORD 'word'")
+    store("CREATE USER ann PASSWORD 'word'; GRANT CREATE ON SCHEMA public TO ann")
     login(store, "ann")("CREATE NAMESPACE notes; USE notes; PUT x 1; DROP NAMESPACE notes")
     store("GRANT READ ON NAMESPACE shop TO ann; GRANT staff TO ann; DROP USER ann; CREATE USER ann PASSWORD 'word'")
     for _ in range(2):

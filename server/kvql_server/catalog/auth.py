@@ -31,6 +31,7 @@ from kvql_server.catalog import access_periods, cache_helpers
 from kvql_server.catalog.records import ADMIN as ADMINISTRATOR
 from kvql_server.catalog.records import (
     BUILT_IN,
+    EVERYBODY_CREATES,
     GATEWAY,
     NAMESPACE,
     PUBLIC,
@@ -104,6 +105,8 @@ class Subject(NamedTuple):
     """The periods in which grants to the user's own name, and to present or former roles, have applied."""
     periods: tuple[Period, ...] = ()
     """The periods in which the user has had rights on all namespaces."""
+    creates: bool = False
+    """Whether the user, or one of their roles, has CREATE on the schema ``public``."""
 
     def owns(self, record: Namespace) -> bool:
         return record.owner == self.name and record.owner_id == self.id
@@ -260,6 +263,7 @@ class Access:
             (*user.grants, *(grant for role in held.values() for grant in role.grants)),
             memberships=tuple(memberships),
             periods=tuple(chain.from_iterable(periods)),
+            creates=user.creates is not False or any(role.creates for role in held.values()),
         )
         self._subjects[name] = user, list(held.values()), subject
         return subject
@@ -275,9 +279,22 @@ class Access:
                 errors.PERMISSION_DENIED, f"permission denied to {what}", hint="only administrators can do this"
             )
 
-    def may_create(self, subject: Subject) -> bool:
-        """Return whether the user may create namespaces. Gateways only read."""
-        return subject.is_admin or (self._everyone_creates and not subject.is_gateway)
+    async def may_create(self, transaction: Transaction, subject: Subject) -> bool:
+        """Return whether the user may create schemas, and objects in the schema ``public``."""
+        if subject.is_admin or self._why_nobody_creates(subject):
+            return subject.is_admin
+        return subject.creates or await transaction.get(SYSTEM_NAMESPACE, EVERYBODY_CREATES) is not None
+
+    def _why_nobody_creates(self, subject: Subject) -> str:
+        """Return why no grant would let a user create namespaces, or an empty string if one would."""
+        if subject.is_gateway:
+            return "users with the gateway role cannot create namespaces"
+        return "" if self._everyone_creates else "on this server, only administrators can create namespaces"
+
+    def creation_hint(self, subject: Subject) -> str:
+        """Return the hint for a user who may not create namespaces."""
+        grant = f"GRANT CREATE ON SCHEMA public TO {sql_name(subject.name)}"
+        return self._why_nobody_creates(subject) or f"to create namespaces, ask an administrator to run {grant}"
 
     async def check_publishing(self, transaction: Transaction, principal: Principal, what: str) -> None:
         """Raise error 42501 if the user may not decide what everybody can read, not even of an own namespace. ``what``
@@ -300,9 +317,13 @@ class Access:
         """If a new namespace is a helper of a cache, give it the cache's owner and grants. Raises error 42501 unless
         the user may write all keys of the cache."""
         record = await self.catalog.namespace(transaction, name)
-        if record is None or (cache := await cache_helpers.cache_of(self.catalog, transaction, name, record)) is None:
+        if record is None or not cache_helpers.has_helper_name(name):
             return
-        rights = rights_on(await self.subject(transaction, principal), cache)
+        subject = await self.subject(transaction, principal)
+        if (cache := await cache_helpers.cache_of(self.catalog, transaction, name, record)) is None:
+            await self._check_grant_to_create(transaction, subject, name)  # its name may have spared it this check
+            return
+        rights = rights_on(subject, cache)
         if rights.reach is not None:
             raise refused(name, "the name is taken; ask its owner for a GRANT, or choose another name", "table")
         transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(cache_helpers.following(record, cache)), None)
@@ -581,10 +602,12 @@ class Access:
         *,
         is_table: bool = False,
         must_exist: bool = False,
+        may_be_helper: bool = False,
     ) -> tuple[Namespace, bool]:
         """Return the record of the namespace to which a statement writes, and whether the namespace is new. The caller
         must store the record of a new namespace. Raises error 42501 if the namespace exists and the user lacks the
-        ``right``. ``is_table`` allows a new name with underscores."""
+        ``right``. ``is_table`` allows a new name with underscores. With ``may_be_helper``, the name of a cache's
+        helper needs no grant, and the caller must call ``give_to_cache`` afterwards."""
         if right > READ and is_of_catalog(name) and await self.catalog.namespace(transaction, name) is None:
             raise refused(short(name), _READ_ONLY)
         (validation.check_table if is_table else validation.check_known)(name)
@@ -609,7 +632,13 @@ class Access:
         if not is_table and (must_exist or "." in name):
             raise await self.no_such(transaction, principal, name)
         try:
-            await self._check_creation(transaction, subject, name, is_table=is_table, is_taken=record is not None)
+            if not is_table:
+                validation.check_namespace(name)
+            if not (may_be_helper and await self._may_add_helper(transaction, subject, name)):
+                await self._check_grant_to_create(transaction, subject, name)
+            if record is not None:
+                hint = "the name is taken; ask its owner for a GRANT, or choose another name"
+                raise refused(name, hint, "table" if is_table else "namespace")
         except Error as e:
             if right > READ and not is_table and (meant := await self.misspelt(transaction, principal, name)):
                 e.hint = phrases.suggesting(meant, e.hint)
@@ -625,26 +654,19 @@ class Access:
         other.new_options = _new_options(settings)
         return other
 
-    async def _check_creation(
-        self, transaction: Transaction, subject: Subject, name: str, *, is_table: bool, is_taken: bool
-    ) -> None:
-        """Raise an error unless the user may create a namespace or table with this name."""
-        if not is_table:
-            validation.check_namespace(name)
+    async def _may_add_helper(self, transaction: Transaction, subject: Subject, name: str) -> bool:
+        """Return whether a name is that of a helper of a cache in which the user may write all keys."""
+        cache = await cache_helpers.named_by(self.catalog, transaction, name)
+        return cache is not None and rights_on(subject, cache).reach is None and not self._why_nobody_creates(subject)
+
+    async def _check_grant_to_create(self, transaction: Transaction, subject: Subject, name: str) -> None:
+        """Raise an error unless the user may create objects in the schema that this name is in."""
         if "." in name:
             from kvql_server.catalog import schemas
 
             await schemas.check_creation(transaction, subject, schema_of(name))
-        elif not self.may_create(subject):
-            who = (
-                "users with the gateway role cannot"
-                if subject.is_gateway
-                else "on this server, only administrators can"
-            )
-            raise refused(name, f"{who} create namespaces")
-        if is_taken:
-            hint = "the name is taken; ask its owner for a GRANT, or choose another name"
-            raise refused(name, hint, "table" if is_table else "namespace")
+        elif not await self.may_create(transaction, subject):
+            raise refused(name, self.creation_hint(subject))
 
 
 def _rights_changed(name: str) -> Error:

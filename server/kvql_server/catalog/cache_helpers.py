@@ -23,18 +23,27 @@ from kvql_server.transaction import Transaction
 _SUFFIXES: Final = ("_claims", "_memoized")
 
 
+def has_helper_name(name: str) -> bool:
+    return name.endswith(_SUFFIXES) and not is_temporary(name)
+
+
 def looks_like_helper(name: str, record: Namespace) -> bool:
     """Return whether a namespace has the name and the definition with which ``kvql.Cache`` creates its helpers.
 
     The name alone is not enough: an application may well have a table ``insurance_claims``."""
-    if not name.endswith(_SUFFIXES) or is_temporary(name) or record.fields or EVICT in record.options:
+    if not has_helper_name(name) or record.fields or EVICT in record.options:
         return False
     return record.options.get("keys") == "text" and record.options.get("history") == 0
 
 
 async def cache_of(catalog: Catalog, transaction: Transaction, name: str, record: Namespace) -> Namespace | None:
     """Return the cache of which a namespace is a helper, or None if it is not a helper."""
-    if not looks_like_helper(name, record):
+    return await named_by(catalog, transaction, name) if looks_like_helper(name, record) else None
+
+
+async def named_by(catalog: Catalog, transaction: Transaction, name: str) -> Namespace | None:
+    """Return the cache whose helper would have this name, or None if there is no such cache."""
+    if not has_helper_name(name):
         return None
     cache = await catalog.namespace(transaction, name.rpartition("_")[0])
     return cache if cache is not None and EVICT in cache.options else None

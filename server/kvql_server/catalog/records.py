@@ -58,6 +58,8 @@ USER: Final = "user/"
 ROLE: Final = "role/"
 KNOWN: Final = "known/"
 """The prefix of catalog keys that remember the names of all users and roles that ever existed."""
+EVERYBODY_CREATES: Final = "grant/create"
+"""The key that exists after ``GRANT CREATE ON SCHEMA public TO PUBLIC``."""
 ADMIN: Final = "ADMIN"
 MAX_KEYS: Final = "max_keys"
 MAX_BYTES: Final = "max_bytes"
@@ -567,6 +569,8 @@ class Role(msgspec.Struct, frozen=True, omit_defaults=True):
     grants: tuple[Grant, ...] = ()
     """The rights on all namespaces (``GRANT … ON NAMESPACE *``)."""
     periods: tuple[Period, ...] = ()
+    creates: bool = False
+    """Whether it has CREATE on the schema ``public``."""
 
 
 class OldPassword(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -600,6 +604,8 @@ class User(msgspec.Struct, frozen=True, omit_defaults=True):
     periods: tuple[Period, ...] = ()
     memberships: tuple[Period, ...] = ()
     """When the user got each role, and when earlier memberships ended."""
+    creates: bool | None = None
+    """None for users from old releases and from users.json, who may create namespaces without a grant."""
     old: OldPassword | None = None
 
     def by_password(self) -> list[User]:

@@ -202,7 +202,7 @@ async def _row(
     if record is not None and is_visible and not record.view and needs.creates and command.statement.HasField("insert"):
         keys = constant_keys(command.statement.insert, record)
         needs = needs._replace(keys=keys or (), generates_keys=keys is None)
-    allowed, because = decide(subject, needs, record, creates=call.access.may_create(subject))
+    allowed, because = decide(subject, needs, record, creates=await call.access.may_create(transaction, subject))
     is_of_view = record is not None and record.view is not None and not needs.is_source
     if allowed and is_of_view and not _passes_view(command.statement, record):
         allowed, because = False, f"{needs.namespace} is a view, and has no pairs"

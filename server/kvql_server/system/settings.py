@@ -100,7 +100,8 @@ class Settings(Struct, frozen=True):
     ``max_value_bytes`` option, so changing the setting doesn't affect existing ones. A value below 1 MiB only applies
     to strings and binary data."""
     create_namespaces: str = "everyone"
-    """Who can create namespaces: ``everyone`` or ``administrators``."""
+    """Who can create namespaces: ``everyone`` who has the CREATE privilege on the schema ``public``, or only
+    ``administrators``."""
     publish: str = "administrators"
     """Who can make a namespace public, so that anyone can read it over HTTP: ``administrators``, or ``owners`` to let
     users publish their own namespaces."""

@@ -114,8 +114,8 @@ class Hub:
                 try:
                     if principal not in known:
                         known[principal] = rights_on(await executor.access.subject(newest, principal), record)
-                    right, reach, _ = known[principal]
-                    if not right:
+                    reach = known[principal].reach
+                    if not known[principal].right:
                         raise denied(message.namespace)
                     if reach is None or not reach.hides(key):
                         readers.append(connection)

@@ -191,6 +191,7 @@ class Schema:
 
     def __init__(self, subject: Subject, call: Call) -> None:
         self.subject = subject
+        self.may_create = False
         self.is_for_dump = False
         self.xmin = 0
         """The revision at which this was read, in 32 bits. It changes for all rows if any definition changes."""
@@ -333,6 +334,7 @@ class Schema:
         return relation
 
     async def _read_tables(self, transaction: Transaction, call: Call) -> None:
+        self.may_create = await call.access.may_create(transaction, self.subject)
         # older tables come first, so they keep their OIDs if a new one has the same hash
         for name, record in sorted(await call.access.catalog.namespaces(transaction), key=lambda one: one[1].since):
             await call.work.turn()

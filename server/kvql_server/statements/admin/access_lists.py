@@ -15,7 +15,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog import schemas
 from kvql_server.catalog.auth import ADMIN, NAMES, Subject, rights_on
-from kvql_server.catalog.records import Grant, Role, User
+from kvql_server.catalog.records import EVERYBODY_CREATES, Grant, Role, User
+from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.statements.admin import roles, server_settings, sessions, status
 from kvql_server.statements.admin.grants import pattern_of
@@ -117,6 +118,10 @@ async def _grants(transaction: Transaction, call: Call, subject: Subject) -> Res
             if roles.is_administrator(holder):
                 rows.append(("*", name, NAMES[ADMIN], None))
             rows += [_row("*", name, grant) for grant in holder.grants]
+            if holder.creates:
+                rows.append(("public.", name, "CREATE", None))
+    if await transaction.get(SYSTEM_NAMESPACE, EVERYBODY_CREATES) is not None:
+        rows.append(("public.", "PUBLIC", "CREATE", None))
     for name, namespace in await catalog.namespaces(transaction):
         administers = rights_on(subject, namespace).right >= ADMIN
         for grant in namespace.grants:

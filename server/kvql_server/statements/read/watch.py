@@ -72,6 +72,8 @@ async def watch(transaction: Transaction, call: Call) -> Result:
     condition.limit(reach)
     size = call.engine.size(record.storage_of(namespace)) if command.replica and keys is None else (0, 0)
     start = Start(call.clock.statement_time(), transaction.revision, *size)
+    if command.replica and keys is not None and condition.columns is None:
+        start = start._replace(prefixes=tuple([prefix for prefix, _ in keys.ranges]))
     watcher = Watcher(call, namespace, record, since, condition, position, snapshot, start, reach)
     watches_of(call).enter(watcher)
     columns: tuple[ResultColumn, ...] = events.COLUMNS

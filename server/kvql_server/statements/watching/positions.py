@@ -35,6 +35,7 @@ class Start(NamedTuple):
     newest: int
     pairs: int = 0
     pair_bytes: int = 0
+    prefixes: tuple[str, ...] = ()
 
 
 class Progress(NamedTuple):

@@ -109,10 +109,18 @@ def _stopped(settings: Settings, engine: Any, clock: SystemClock, runner: asynci
 # ── what the commands do ──────────────────────────────────────────────────────────────────────────────────────────
 
 
-def add(run: Run, name: str, password: str, *, admin: bool) -> None:
+def add(run: Run, name: str, password: str, *, admin: bool, creates: bool = False) -> None:
     """Create a user. ``password`` may be an Argon2id hash."""
-    create = f"CREATE USER {quoted(name)} PASSWORD ?"
-    run(f"BEGIN; {create}; {_right(name, admin=True)}; COMMIT" if admin else create, password)
+    statements = [f"CREATE USER {quoted(name)} PASSWORD ?"]
+    if admin:
+        statements.append(_right(name, admin=True))
+    if creates:
+        statements.append(_creation(name))
+    run("; ".join(["BEGIN", *statements, "COMMIT"] if statements[1:] else statements), password)
+
+
+def _creation(name: str) -> str:
+    return f"GRANT CREATE ON SCHEMA public TO {quoted(name)}"
 
 
 def apply(run: Run, listed: Sequence[Listed], login: str) -> list[str]:
@@ -129,7 +137,10 @@ def apply(run: Run, listed: Sequence[Listed], login: str) -> list[str]:
                 run(_right(user.name, admin=bool(user.perms)))
             else:
                 add(run, user.name, user.password, admin=bool(user.perms))
+                run(_creation(user.name))
         except Error as e:
+            if e.sqlstate == errors.NOT_SUPPORTED:  # on this server, only administrators create namespaces
+                continue
             if e.sqlstate != errors.DUPLICATE_USER:
                 raise
             notes.append(f"not created: {e.message}")

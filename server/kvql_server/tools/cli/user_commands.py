@@ -161,10 +161,11 @@ _password_file = click.option("--password-file", metavar="FILE", help="Read the 
 @users.command("add")
 @click.argument("name")
 @click.option("--admin", is_flag=True, help="Make the user an administrator.")
+@click.option("--can-create", is_flag=True, help="Let the user create namespaces, tables and schemas.")
 @_password_file
 @_create
 @_on_store
-def _add(name: str, admin: bool, password_file: str | None, **store: Any) -> None:
+def _add(name: str, admin: bool, can_create: bool, password_file: str | None, **store: Any) -> None:
     """Create a user."""
     from kvql_server.tools.cli import administration
 
@@ -172,7 +173,7 @@ def _add(name: str, admin: bool, password_file: str | None, **store: Any) -> Non
         fail(f"user {name} would not have administrator privileges; add --admin, or choose another name", FAILED)
     password = _new_password(password_file)
     with _opened(**store) as run:
-        administration.add(run, name, password, admin=admin)
+        administration.add(run, name, password, admin=admin, creates=can_create)
     click.echo(f"added {'administrator' if admin else 'user'} {name}")
 
 

@@ -245,7 +245,7 @@ define_reading(
 
 def may_use_schema(call: Call, *arguments: Any) -> bool:
     is_public = arguments[-2] in (DATABASE, DATABASE_OID, PUBLIC, SCHEMAS[PUBLIC])
-    creates = is_public and call.access.may_create(schema_of(call).subject)
+    creates = is_public and schema_of(call).may_create
     name = schema_names(call).get(arguments[-2], arguments[-2])
     if record := schema_of(call).schemas.get(name):
         creates = record.gives(schema_of(call).subject, WRITE)

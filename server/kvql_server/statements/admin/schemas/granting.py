@@ -12,10 +12,12 @@ from kvql.language.full_names import PUBLIC, schema_of
 from kvql.language.names import listed, short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json
 from kvql_server.catalog import access_periods, schemas
 from kvql_server.catalog.auth import ADMIN, READ, WRITE
-from kvql_server.catalog.records import NAMESPACE, Grant
+from kvql_server.catalog.records import EVERYBODY_CREATES, NAMESPACE, ROLE, USER, Grant, User, encode
 from kvql_server.catalog.schemas import CREATE, EVERYBODY, USAGE
+from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.statements.admin import grants, roles
 from kvql_server.statements.admin.schemas import owning
@@ -32,11 +34,10 @@ async def grant(transaction: Transaction, call: Call) -> Result:
     command = call.request.grant_schema
     if command.tables:
         await _on_tables(changes, command)
+    elif command.name == PUBLIC and CREATE in _rights(command.privileges, _OF_SCHEMA):
+        await _creation_in_public(changes, command)
     elif command.name == PUBLIC and not command.revoke:
-        if CREATE in _rights(command.privileges, _OF_SCHEMA) and call.settings.create_namespaces != "everyone":
-            hint = "change the create_namespaces setting, or grant CREATE on another schema"
-            raise errors.error(errors.NOT_SUPPORTED, "GRANT CREATE ON SCHEMA public is not supported", hint=hint)
-        changes.notices.append(Notice("all users already have these privileges on schema public"))
+        changes.notices.append(Notice("all users already have USAGE on schema public"))
     else:
         await _on_schema(changes, command)
     return changes.result()
@@ -47,6 +48,33 @@ def _rights(words: Collection[str], known: Mapping[str, list[pb.Right.ValueType]
         if word not in known:
             raise errors.error(errors.INVALID, f"invalid privilege {short(word)}", hint=f"use {listed([*known])}")
     return {right for word in words for right in known[word]}
+
+
+async def _creation_in_public(changes: Schema, command: pb.GrantSchemaCommand) -> None:
+    """Grant or revoke CREATE on ``public``. That schema has no record, so each user and role stores the right."""
+    transaction = changes.transaction
+    call = changes.call
+    if not command.revoke and call.settings.create_namespaces != "everyone":
+        hint = "change the create_namespaces setting, or grant CREATE on another schema"
+        raise errors.error(errors.NOT_SUPPORTED, "GRANT CREATE ON SCHEMA public is not supported", hint=hint)
+    await call.access.check_admin(transaction, call.principal, "grant or revoke CREATE on schema public")
+    grantee = owning.user_meant(changes, command.grantee)
+    if grantee.lower() == PUBLIC and command.revoke:
+        transaction.delete(SYSTEM_NAMESPACE, EVERYBODY_CREATES)
+        users = await changes.catalog.users(transaction)
+        if names := [name for name, user in users if user.creates is not False and not user.is_admin]:
+            changes.notices.append(Notice(f"these users still have their own CREATE privilege: {listed(names)}"))
+    elif grantee.lower() == PUBLIC:
+        transaction.put(SYSTEM_NAMESPACE, EVERYBODY_CREATES, Json.dump({}), None)
+    elif call.principal.local and await roles.is_unused(transaction, call, grantee):
+        changes.notices.append(Notice(f"user {short(grantee)} does not exist, so nothing was changed"))
+    else:
+        holder = replace(await roles.existing(transaction, call, grantee), creates=not command.revoke)
+        transaction.put(SYSTEM_NAMESPACE, (USER if isinstance(holder, User) else ROLE) + grantee, encode(holder), None)
+        if command.revoke and isinstance(holder, User):
+            subject = await call.access.with_roles(transaction, grantee, holder)
+            if await call.access.may_create(transaction, subject):
+                changes.notices.append(Notice(f"{grantee} can still create namespaces, through another grant"))
 
 
 async def _on_schema(changes: Schema, command: pb.GrantSchemaCommand) -> None:

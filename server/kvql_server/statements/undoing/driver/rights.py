@@ -29,8 +29,9 @@ async def check(commits: Commits, changed: list[Id]) -> list[Need]:
         if (old := before.live.get(id)) is None:
             continue
         new = after.live.get(id)
-        if new is not None and new.name != old.name and not commits.call.access.may_create(commits.user):
-            raise _denied(commits, "only administrators can create or rename namespaces on this server")
+        is_renamed = new is not None and new.name != old.name
+        if is_renamed and not await commits.call.access.may_create(commits.transaction, commits.user):
+            raise _denied(commits, commits.call.access.creation_hint(commits.user))
         # as with ALTER TABLE, a new foreign key needs ADMIN on its parent
         kept = {(key.name, key.parent) for key in new.record.foreign_keys} if new else set()
         parents = [key.parent for key in old.record.foreign_keys if (key.name, key.parent) not in kept]
