@@ -116,8 +116,8 @@ class Settings(Struct, frozen=True):
     """How many seconds a transaction can be idle before it is rolled back. You can override this setting for each
     user."""
     isolation: Literal["serializable", "postgres"] = "serializable"
-    """The isolation level on the PostgreSQL port. With ``serializable``, every transaction is serializable. With
-    ``postgres``, transactions use READ COMMITTED unless they ask for a higher level."""
+    """The default isolation level on the PostgreSQL port: ``serializable``, or ``postgres`` for READ COMMITTED.
+    A transaction can always ask for another level."""
     lock_idle_s: float = 1.0
     """How many seconds a serializable transaction can be idle before other transactions stop waiting for the rows that
     it has written."""

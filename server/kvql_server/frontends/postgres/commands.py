@@ -67,6 +67,14 @@ async def execute(portal: Portal, most: int) -> None:
     session.connection.out += wire.SUSPENDED if tag is None else wire.complete(tag)
 
 
+async def take_snapshot(portal: Portal) -> None:
+    """Start a query at Bind, as PostgreSQL does, so that its cursor doesn't see the transaction's later writes."""
+    statement = portal.statement
+    if statement.is_planned and type(statement.node) not in _COMMANDS:
+        statement.check_allowed(portal.session)
+        await portal.start(is_cursor=True)
+
+
 async def _rows(portal: Portal, most: int) -> str | None:
     if portal.is_endless and most == ALL:
         hint = "use DECLARE c CURSOR FOR WATCH …, and then FETCH ALL FROM c for the next changes"

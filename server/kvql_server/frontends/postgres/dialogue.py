@@ -155,8 +155,17 @@ class Dialogue:
         if statement is not self._fresh:
             await statement.check_columns(session)
         if work or bind.portal or not await self._at_once(statement, arguments, bind.result_formats):
-            session.open(bind.portal, Portal(session, statement, arguments, bind.result_formats, len(body)))
+            portal = Portal(session, statement, arguments, bind.result_formats, len(body))
+            session.open(bind.portal, portal)
+            if session.block and statement.is_query and not self._is_executed_next(bind.portal):
+                await commands.take_snapshot(portal)
             self._connection.out += wire.BOUND
+
+    def _is_executed_next(self, name: str) -> bool:
+        """Return whether the client has already asked for a portal's rows, so that nothing can happen in between."""
+        following = self._connection.messages.data
+        at = 1 + int.from_bytes(following[1:5]) if following[:1] == b"D" else 0
+        return following[at : at + 1] == b"E" and following.startswith(name.encode() + b"\0", at + 5)
 
     async def _at_once(self, statement: Prepared, arguments: list[Any], formats: tuple[int, ...]) -> bool:
         """If a repeated statement is executed alone and its result is short, answer without a portal."""

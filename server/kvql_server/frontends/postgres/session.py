@@ -93,8 +93,8 @@ class Session(LaneSession):
             is_superuser="on" if record.is_admin else "off",
             max_connections=str(self.backend.settings.sessions_max),
         )
-        if self.backend.settings.isolation == "postgres" and self.backend.engine.abilities.is_only_server:
-            self.settings.follows_isolation = True
+        self.settings.follows_isolation = self.backend.engine.abilities.is_only_server
+        if self.backend.settings.isolation == "postgres":
             self.settings.set("default_transaction_isolation", "read committed")
         for name, value in given.items():
             self.settings.set(name, value)

@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
 
+import asyncpg
 import psycopg
 import pytest
 import redis
@@ -520,7 +521,7 @@ def test_lock_table_holds_across_ports(server, players):
 
 
 def test_by_default_an_idle_writer_stops_nobody_and_loses_to_a_lock(con, other):
-    con.execute("BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE t SET name = 'idle' WHERE id = 1")
+    con.execute("BEGIN; UPDATE t SET name = 'idle' WHERE id = 1")
     assert outcome(con, "SHOW transaction_isolation") == [("serializable",)]
     assert outcome(other, "BEGIN") and outcome(other, "SELECT name FROM t WHERE id = 1 FOR UPDATE") == [("a",)]
     with ThreadPoolExecutor(1) as pool:
@@ -528,3 +529,24 @@ def test_by_default_an_idle_writer_stops_nobody_and_loses_to_a_lock(con, other):
         wait_until(lambda: outcome(other, "SELECT pid FROM pg_locks WHERE NOT granted"))
         other.execute("UPDATE t SET name = 'holder' WHERE id = 1; COMMIT")
         assert commit.result() == "40001"
+
+
+def test_a_request_for_read_committed_is_honoured_without_the_option(con, other):
+    con.execute("BEGIN ISOLATION LEVEL READ COMMITTED")
+    assert outcome(con, "SHOW transaction_isolation") == [("read committed",)]
+    assert outcome(con, "SELECT count(*) FROM t") == [(3,)]
+    other.execute("INSERT INTO t VALUES (4, 'd')")
+    assert outcome(con, "SELECT count(*) FROM t") == [(4,)]
+
+
+async def test_a_cursor_takes_its_snapshot_at_bind(con, port):
+    client = await asyncpg.connect(
+        host="localhost", port=port.postgres_port, user=ADMIN, password=PASSWORD, database="kvql", ssl="require"
+    )
+    try:
+        async with client.transaction():
+            cursor = await client.cursor("SELECT id FROM t ORDER BY id")
+            await client.execute("DELETE FROM t WHERE id = 2; INSERT INTO t VALUES (4, 'd')")
+            assert [row["id"] for row in await cursor.fetch(9)] == [1, 2, 3]
+    finally:
+        await client.close()
