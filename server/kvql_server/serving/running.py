@@ -22,6 +22,7 @@ from typing import Any, Final
 import click
 
 from kvql import __version__
+from kvql.support.packages import install_hint
 from kvql_server.catalog import first_start
 from kvql_server.catalog.tokens import Tokens
 from kvql_server.engines import admin_interface, base, python_gc_tuning
@@ -33,6 +34,7 @@ from kvql_server.frontends.grpc.forwarding import Forwarder
 from kvql_server.frontends.grpc.peers import Peers
 from kvql_server.frontends.grpc.server import Health, Server, grpc_server, set_health, set_store_health
 from kvql_server.frontends.grpc.urls import advertised_url, announce, local_url
+from kvql_server.frontends.redis.scripts.process import lupa_folder
 from kvql_server.request.idempotency import count_stored
 from kvql_server.serving import damage, http_port, known_stores
 from kvql_server.serving.backup_process import BackupProcess
@@ -60,6 +62,8 @@ async def serve(reloader: Reloader, *, print_port: bool) -> int:
     if settings.advertise:
         address(settings.advertise, "advertise")
     http_port.check(settings)
+    if settings.redis and lupa_folder() is None:  # without scripts, some libraries silently lose updates
+        raise StartError(f"--redis requires the lupa package; {install_hint('lupa')}", exits.USAGE)
     backup = BackupProcess(settings)
     public = is_public(settings)
     if settings.plain_text and public:

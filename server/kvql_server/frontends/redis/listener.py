@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import logging
 import secrets
 import socket
 import ssl
 import time
 from collections import defaultdict
 from collections.abc import Mapping
-from typing import Final
 
-from kvql.support.packages import install_hint
 from kvql.support.recent import Recent
 from kvql_server.frontends.redis.connection import Connection
 from kvql_server.frontends.redis.durability_wait import SyncLine
@@ -24,8 +21,6 @@ from kvql_server.frontends.redis.scripts.pool import Pool
 from kvql_server.frontends.redis.unsupported import RefusalLog
 from kvql_server.frontends.shared.backend import Backend
 from kvql_server.frontends.shared.listener import Listener
-
-_LOG: Final = logging.getLogger("kvql.server")
 
 
 class RedisListener(Listener[Connection]):
@@ -49,12 +44,6 @@ class RedisListener(Listener[Connection]):
         self.usage = defaultdict[str, Usage](Usage)
         self.begun_s = time.monotonic()
         self.run_id = secrets.token_hex(20)
-        if sockets and self.scripts.packages is None:
-            _LOG.warning(
-                "Redis clients cannot run Lua scripts, which many locking, counter and rate-limiting libraries require;"
-                " to enable them, %s, and restart the server",
-                install_hint("lupa"),
-            )
 
     def connection(self, number: int, peer: str) -> Connection:
         return Connection(self, number, peer)

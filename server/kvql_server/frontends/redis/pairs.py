@@ -86,6 +86,13 @@ class Message(NamedTuple):
     payload: bytes
     sender: int = 0
     """The number of the PostgreSQL client that has sent it."""
+    others: tuple[str, ...] = ()
+    """The other numbered databases whose subscribers get it too."""
+
+
+def is_numbered(namespace: str) -> bool:
+    """Return whether SELECT reaches a namespace by a number."""
+    return namespace == "main" or _DATABASE.fullmatch(namespace) is not None
 
 
 class Pairs:

@@ -3,26 +3,30 @@
 A channel belongs to a namespace, and its name is treated like a key: to publish needs the right to write it, and to
 receive the right to read it. The rights of the subscribers are checked for each message. A message is not stored. It is
 delivered after the commit of its transaction, and sent when that commit is durable.
+
+As in Redis, the numbered databases share their channels. A message passes from one to another if its sender may write
+the channel in both, and its receiver may read it in both.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from contextlib import closing
+from itertools import chain
 from typing import Any, Final, NamedTuple, Protocol
 
 from kvql import errors
 from kvql.errors import Error
-from kvql_server.catalog.auth import Principal, Rights, rights_on
-from kvql_server.catalog.records import NAMESPACE
+from kvql_server.catalog.auth import Principal, Subject, rights_on
+from kvql_server.catalog.records import NAMESPACE, Namespace
 from kvql_server.catalog.records import encode as encode_record
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.frontends.redis import unsupported
 from kvql_server.frontends.redis.glob import LENGTH_MAX, matcher
-from kvql_server.frontends.redis.pairs import Message, Pairs
+from kvql_server.frontends.redis.pairs import Message, Pairs, is_numbered
 from kvql_server.frontends.redis.replies import Refusal
 from kvql_server.frontends.shared.backend import Backend
-from kvql_server.model.permitted_key_ranges import denied
+from kvql_server.model.permitted_key_ranges import Reach, denied
 from kvql_server.request.context import Call
 from kvql_server.request.sessions import OpenSession
 from kvql_server.transaction import Transaction
@@ -76,6 +80,11 @@ class Hub:
     def of(self, namespace: str, *, is_pattern: bool) -> dict[bytes, _Subscribers]:
         return self._of.get((namespace, is_pattern), {})
 
+    def sharing(self, namespace: str) -> list[str]:
+        """Return the other namespaces that have subscribers, and share their channels with this one."""
+        numbered = {other for other, _ in self._of if is_numbered(other)} if is_numbered(namespace) else set()
+        return sorted(numbered - {namespace})
+
     def add(self, connection: Connection, namespace: str, name: bytes, *, is_pattern: bool) -> None:
         names = self._of.setdefault((namespace, is_pattern), {})
         if name not in names:
@@ -90,34 +99,39 @@ class Hub:
         if not names:
             del self._of[namespace, is_pattern]
 
-    async def _matching(self, message: Message) -> list[tuple[bytes | None, _Subscribers]]:
-        """Return the subscribers of a message's channel, and those of each pattern that matches it."""
-        exact, text = self.of(message.namespace, is_pattern=False).get(message.channel), _characters(message.channel)
-        found: list[tuple[bytes | None, _Subscribers]] = [] if exact is None else [(None, exact)]
-        for pattern, subscribers in list(self.of(message.namespace, is_pattern=True).items()):
-            await self._backend.scheduler.pause()
-            if subscribers.matches is not None and subscribers.matches(text):
-                found.append((pattern, subscribers))
+    async def _matching(self, message: Message) -> list[tuple[str, bytes | None, _Subscribers]]:
+        """Return the subscribers of a message's channel and of each matching pattern, each with their namespace."""
+        text = _characters(message.channel)
+        found: list[tuple[str, bytes | None, _Subscribers]] = []
+        for namespace in (message.namespace, *message.others):
+            if (exact := self.of(namespace, is_pattern=False).get(message.channel)) is not None:
+                found.append((namespace, None, exact))
+            for pattern, subscribers in list(self.of(namespace, is_pattern=True).items()):
+                await self._backend.scheduler.pause()
+                if subscribers.matches is not None and subscribers.matches(text):
+                    found.append((namespace, pattern, subscribers))
         return found
 
-    async def _readers(self, message: Message, connections: Iterable[Connection]) -> list[Connection]:
-        """Return the clients whose users may read a message. Closes those that may not read its namespace at all."""
-        executor, key = self._backend.executor, key_for(message.channel)
+    async def _readers(self, message: Message, namespace: str, connections: Iterable[Connection]) -> list[Connection]:
+        """Return the subscribers in a namespace who may read a message. Close those who may not read that namespace."""
+        executor = self._backend.executor
+        key = key_for(message.channel)
         readers: list[Connection] = []
-        known: dict[Principal, Rights] = {}
+        known: dict[Principal, bool] = {}
         with closing(Transaction(self._backend.engine, "", tracked=False, read_only=True)) as newest:
-            record = await executor.catalog.namespace(newest, message.namespace) or message.record
+            source = await executor.catalog.namespace(newest, message.namespace) or message.record
+            own = source if namespace == message.namespace else await executor.catalog.namespace(newest, namespace)
             for connection in list(connections):
                 if connection.session is None:
                     continue
                 principal = connection.session.principal
                 try:
                     if principal not in known:
-                        known[principal] = rights_on(await executor.access.subject(newest, principal), record)
-                    reach = known[principal].reach
-                    if not known[principal].right:
-                        raise denied(message.namespace)
-                    if reach is None or not reach.hides(key):
+                        subject = await executor.access.subject(newest, principal)
+                        if own is not None and not rights_on(subject, own).right:
+                            raise denied(namespace)
+                        known[principal] = all(_reads(subject, record, key) for record in (source, own))
+                    if known[principal]:
                         readers.append(connection)
                 except Error as e:
                     connection.close(e)
@@ -125,19 +139,40 @@ class Hub:
 
     async def count(self, message: Message) -> int:
         """Return how often a message would be delivered now."""
-        return sum([len(await self._readers(message, some.connections)) for _, some in await self._matching(message)])
+        matching = await self._matching(message)
+        return sum([len(await self._readers(message, namespace, some.connections)) for namespace, _, some in matching])
 
     async def deliver(self, messages: Iterable[Message], revision: int) -> None:
         """Give messages to their subscribers, who send them when the commit ``revision`` is durable."""
         for message in messages:
-            for pattern, subscribers in await self._matching(message):
+            for namespace, pattern, subscribers in await self._matching(message):
                 encoded: dict[int, bytes] = {}
-                for connection in await self._readers(message, subscribers.connections):
+                for connection in await self._readers(message, namespace, subscribers.connections):
                     if connection.version not in encoded:
                         encoded[connection.version] = connection.encoded(message, pattern)
                     if connection in subscribers.connections:
                         connection.deliver(encoded[connection.version], revision)
                 await self._backend.scheduler.pause()
+
+
+def _reach(subject: Subject, record: Namespace | None) -> Reach | None:
+    """Return the channels that a user may use. A database that doesn't exist yet restricts nobody."""
+    return None if record is None else rights_on(subject, record).reach
+
+
+def _reads(subject: Subject, record: Namespace | None, key: str) -> bool:
+    reach = _reach(subject, record)
+    return reach is None or not reach.hides(key)
+
+
+async def _shared_reaches(pairs: Pairs) -> dict[str, Reach | None]:
+    """Return the channels that the user may use in each other database that shares the current one's channels."""
+    access = pairs.call.access
+    others = pairs.connection.server.hub.sharing(pairs.namespace)
+    if not others:
+        return {}
+    subject = await access.subject(pairs.transaction, pairs.call.principal)
+    return {other: _reach(subject, await access.catalog.namespace(pairs.transaction, other)) for other in others}
 
 
 async def publish(pairs: Pairs, channel: bytes, payload: bytes) -> int:
@@ -153,6 +188,9 @@ async def publish(pairs: Pairs, channel: bytes, payload: bytes) -> int:
     if transaction.is_block:
         raise errors.error(errors.NOT_SUPPORTED, "PUBLISH is not supported between BEGIN and COMMIT", hint="use MULTI")
     message = await admitted(transaction, call, namespace, channel, payload)
+    reaches = await _shared_reaches(pairs)
+    others = [other for other, reach in reaches.items() if reach is None or reach.may_write(key_for(channel))]
+    message = message._replace(others=tuple(others))
     count = await pairs.connection.server.hub.count(message)
     pairs.messages.append(message)
     return count
@@ -170,29 +208,34 @@ async def admitted(transaction: Transaction, call: Call, namespace: str, channel
 
 
 async def pubsub(pairs: Pairs, subcommand: bytes, *arguments: bytes) -> Any:
-    """Carry out PUBSUB CHANNELS, NUMSUB and NUMPAT, for the channels of the namespace that the user may read."""
-    hub, work = pairs.connection.server.hub, pairs.call.work
-    reach = await pairs.channel_reach()
-    channels, found = hub.of(pairs.namespace, is_pattern=False), list[Any]()
+    """Carry out PUBSUB CHANNELS, NUMSUB and NUMPAT, for the channels that the user may read."""
+    hub = pairs.connection.server.hub
+    work = pairs.call.work
+    reaches = {pairs.namespace: await pairs.channel_reach()} | await _shared_reaches(pairs)
+    found: list[Any] = []
 
-    def is_shown(name: bytes) -> bool:
-        return reach is None or not reach.hides(key_for(name))
+    def subscribers(name: bytes, *, is_pattern: bool) -> int:
+        shown = [one for one, reach in reaches.items() if reach is None or not reach.hides(key_for(name))]
+        each = [hub.of(one, is_pattern=is_pattern).get(name) for one in shown]
+        return sum([len(some.connections) for some in each if some is not None])
+
+    def names(*, is_pattern: bool) -> list[bytes]:
+        return list(dict.fromkeys(chain.from_iterable(hub.of(one, is_pattern=is_pattern) for one in reaches)))
 
     match subcommand.upper():
         case b"CHANNELS" if len(arguments) < 2:
             matches = matcher(_characters(arguments[0]) if arguments else "*")
-            for name in list(channels):
+            for name in names(is_pattern=False):
                 await work.turn()
-                if is_shown(name) and matches(_characters(name)):
+                if subscribers(name, is_pattern=False) and matches(_characters(name)):
                     found.append(name)
             pairs.count_reply(found)
             return found
         case b"NUMSUB":
             for name in arguments:
                 await work.turn()
-                found += name, len(channels[name].connections) if name in channels and is_shown(name) else 0
+                found += name, subscribers(name, is_pattern=False)
             return found
         case b"NUMPAT" if not arguments:
-            patterns = hub.of(pairs.namespace, is_pattern=True)
-            return len(patterns) if reach is None else sum(map(is_shown, patterns))
+            return sum([subscribers(name, is_pattern=True) > 0 for name in names(is_pattern=True)])
     raise unsupported.subcommand(subcommand, "PUBSUB CHANNELS, NUMSUB and NUMPAT")

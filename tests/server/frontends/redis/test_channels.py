@@ -156,9 +156,26 @@ async def test_no_message_comes_before_its_confirmation(door: Door) -> None:
     assert [(await wire.reply())[0] for _ in range(3_001)] == [b"subscribe"] * 3_000 + [b"message"]
 
 
-async def test_a_channel_belongs_to_its_namespace(door: Door) -> None:
+async def test_numbered_databases_share_channels_within_the_privileges(door: Door) -> None:
     listening, wire = await subscriber(door, "SUBSCRIBE news"), await door.log_in()
+    await wire("SET a 1")
     await wire("SELECT 1")
+    assert await wire("PUBLISH news x") == 1
+    assert await listening.reply() == [b"message", b"news", b"x"]
+    assert await wire("PUBSUB NUMSUB news") == [b"news", 1]
+
+    bob, root = await door.log_in("bob"), await door.log_in("root")
+    await bob("SELECT 2")
+    await root("SELECT 2")
+    assert await bob("PUBLISH news forged") == 0  # Bob may not write in Ann's database
+    assert await root("PUBLISH news secret") == 0  # and Ann may not read in Bob's
+    assert await bob("PUBSUB CHANNELS") == []
+    assert await is_silent(listening)
+
+
+async def test_a_named_namespace_has_its_own_channels(door: Door) -> None:
+    listening, wire = await subscriber(door, "SUBSCRIBE news"), await door.log_in()
+    await wire("SELECT shop")
     assert await wire("PUBLISH news x") == 0
     assert await wire("PUBSUB CHANNELS") == []
     assert await is_silent(listening)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import subprocess
 import sys
 from hashlib import sha1
@@ -12,8 +11,9 @@ from typing import Any
 
 import pytest
 from kvql_server.frontends.redis.scripts import pool
-from kvql_server.frontends.redis.server import RedisServer
-from kvql_server.frontends.shared.listener import listen
+from kvql_server.serving import running
+from kvql_server.system.exits import StartError
+from kvql_server.system.reloading import Reloader
 from msgspec.structs import replace
 
 from tests.server.frontends.redis.wire import Door, Wire, request
@@ -251,16 +251,13 @@ async def test_old_scripts_are_forgotten(door: Door, monkeypatch: pytest.MonkeyP
     assert not account.used
 
 
-async def test_without_the_extra(door: Door, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
-    monkeypatch.setattr(pool, "lupa_folder", lambda: None)
-    with caplog.at_level(logging.WARNING):
-        bare = Door(door.here, RedisServer(door.here.service, listen("127.0.0.1", 0), None, 10))
-    assert "pip install lupa" in caplog.text
-    wire = await bare.log_in()
-    for command in (("EVAL", "return 1", 0), ("EVALSHA", "0" * 40, 0), ("SCRIPT", "LOAD", "return 1")):
-        assert "pip install lupa" in await wire(*command)
-    bare.close()
-    bare.server.close()
+async def test_the_port_requires_the_extra(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(running, "lupa_folder", lambda: None)
+    monkeypatch.setattr(sys, "set_asyncgen_hooks", lambda **hooks: None)
+    with pytest.raises(StartError, match="pip install lupa"):
+        await running.serve(Reloader({"redis": "localhost:0", "listen": "localhost:0"}, {}, None), print_port=False)
+    assert not list(tmp_path.iterdir())
 
 
 @pytest.mark.long
