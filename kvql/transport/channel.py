@@ -26,14 +26,12 @@ NEXT_ADDRESS_S: Final = 0.25
 """How long an address may be silent before the next one is tried beside it, as in RFC 8305."""
 _HOST_MIN_S: Final = 0.01
 """The shortest time in which a host must accept a connection to count as back."""
-MESSAGE_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Largest message that the client accepts, in bytes. An event with two of the largest values must fit."""
 _OPTIONS: Final = (
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", 20_000),  # this pause is also the time limit of an attempt to connect
     ("grpc.max_reconnect_backoff_ms", 2_000),
-    ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
-    ("grpc.max_send_message_length", -1),  # the server sets the limit
+    ("grpc.max_receive_message_length", -1),  # the server sets the limit in both directions
+    ("grpc.max_send_message_length", -1),
     ("grpc.enable_http_proxy", 0),  # ignore the environment variable http_proxy, which is meant for web pages
     ("grpc.use_local_subchannel_pool", 1),  # give each channel its own connection: the old one may be broken
 )

@@ -425,6 +425,8 @@ class HashJoin(Join):
         left = self.inputs[0]
         is_whole = isinstance(left, Scan) and left.is_whole
         rows = max(self._probed, int(left.size) if is_whole else 0)
+        if isinstance(left, Expand):
+            rows = max(rows, left.series_rows)
         if rows * partners > PAIRS_MAX:
             raise errors.error(
                 errors.TOO_COMPLEX,
@@ -683,6 +685,8 @@ class Expand(Join):
         added = [slot for one in functions for slot in one.added] + ([ordinality] if ordinality else [])
         super().__init__([left], added, [slot for one in functions for slot in one.arguments])
         self.functions, self.ordinality, self._counts = functions, ordinality, ordinality is not None
+        self.series_rows = 0
+        """The length of the latest series of integers, which is known before its rows are made."""
         self.size *= 4
         self.context.is_small = False
 
@@ -706,6 +710,8 @@ class Expand(Join):
                     "json_each works only on objects; for an array, use json_array_elements(array)"
                 )
             return ()
+        if type(rows) is range:
+            self.series_rows = (rows.stop - rows.start) // rows.step  # len() fails above 2**63
         return zip(rows) if len(function.added) == 1 else rows
 
     def _of_row(self, arguments: Sequence[tuple[Any, ...]]) -> Iterator[tuple[Any, ...]]:

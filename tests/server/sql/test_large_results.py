@@ -1,0 +1,32 @@
+"""The limits on the size of a result apply to generated rows, and are set by the server alone."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+import kvql
+from tests.servers import Server
+
+
+def test_a_join_of_two_series_obeys_the_limit_on_combinations() -> None:
+    join = "FROM generate_series(1, 100000) a, generate_series(1, 100000) b"
+    with kvql.connect(":memory:") as con:
+        assert len(con.execute(f"SELECT a, b {join} LIMIT 3").fetchall()) == 3
+        with pytest.raises(kvql.Error, match="join is too large"):
+            con.execute(f"SELECT count(*) {join}").fetchall()
+
+
+@pytest.mark.long
+def test_the_client_accepts_any_message_that_its_server_may_send(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("KVQL_SERVER_MESSAGE_BYTES_MAX", "128MB")
+    server = Server(tmp_path).start()
+    try:
+        with server.connect() as con:
+            [row] = con.execute(f"SELECT {', '.join(['v'] * 70)} FROM (SELECT repeat('x', 1000000) AS v)").fetchall()
+        assert sum(map(len, row)) == 70_000_000
+    finally:
+        server.stop()
