@@ -137,6 +137,7 @@ def examples() -> Iterator[tuple[str, str, dict[str, Any]]]:
 def test_the_examples_are_true(server: Server) -> None:
     with server.connect() as admin:
         admin.execute("CREATE USER ann PASSWORD 'battery staple'")
+        admin.execute("GRANT CREATE ON SCHEMA public TO ann")
     client = Client(server)
     for method, arrow, written in examples():
         if arrow == "→":

@@ -84,7 +84,7 @@ def test_a_privilege_does_not_reach_further(admin, ann, bob, setup, statement, s
         ("INSERT INTO pg_class VALUES ('a', 1)", DENIED),
         ("CREATE TABLE information_schema.mine (n int)", DENIED),
         ("CREATE TYPE information_schema.mine AS ENUM ('a')", DENIED),
-        ("REVOKE CREATE ON SCHEMA public FROM ann", errors.NOT_SUPPORTED),
+        ("REVOKE USAGE ON SCHEMA public FROM ann", errors.NOT_SUPPORTED),
         ("GRANT CREATE ON SCHEMA pg_catalog TO ann", errors.NOT_SUPPORTED),
         ("GRANT SELECT ON SCHEMA public TO ann", errors.INVALID),
         ("GRANT INSERT, UPDATE ON ALL TABLES IN SCHEMA public TO ann", errors.NOT_SUPPORTED),
@@ -325,7 +325,7 @@ def test_a_prefix_grant_does_not_show_a_gateway_the_private_past(admin, ann):
     assert ann.refusal(undo).sqlstate == DENIED
     assert all(row[0] >= admin.revision - 2 for row in ann("SHOW HISTORY"))
     admin("GRANT READ ON NAMESPACE main TO ann")
-    assert ann(past) == [("a",), ("b",)]
+    assert ann.refusal(past).sqlstate == errors.COMPACTED
 
 
 def test_undoing_a_rename_needs_the_privilege_to_create_tables(admin, ann):

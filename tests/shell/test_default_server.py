@@ -26,6 +26,7 @@ def test_each_user_can_write_straight_away(login, server):
     assert login("user", "PUT a 1") == 0
     assert login(ADMIN, f"PUT a 1; CREATE USER \"zoë.x\" PASSWORD '{PASSWORDS['user']}'") == 0
     assert login(ADMIN, "GRANT WRITE ON NAMESPACE main TO other") == 0
+    assert login(ADMIN, 'GRANT CREATE ON SCHEMA public TO "zoë.x"') == 0
     assert login("other", "PUT b 1") == 0
     assert login("zoë.x", "PUT a 1") == 0
     assert login("user", "PUT b 1") == 0

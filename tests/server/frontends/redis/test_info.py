@@ -47,7 +47,7 @@ async def test_users_see_their_own_figures(door: Door) -> None:
     seen = await info(ann)
     assert (seen["db0"]["keys"], seen["connected_clients"], seen["keyspace_hits"], seen["used_memory"]) == (1, 1, 0, 0)
     assert "db1" not in seen
-    assert await ann("MEMORY USAGE a") is None
+    assert "NOPERM" in await ann("MEMORY USAGE a")
     assert [len((await wire("CLIENT LIST")).splitlines()) for wire in (ann, root)] == [1, 2]
 
 

@@ -107,7 +107,9 @@ async def test_rights(door: Door) -> None:
         assert await ann(command) == wanted, command
     assert (await ann("SET a1 5")).startswith("NOPERM")
     await root("KVQL", "GRANT READ ON NAMESPACE main WHERE KEY LIKE 'a%' TO ann")
-    assert await ann("MGET a1 b1") == [b"1", None]
+    assert await ann("MGET a1 a2") == [b"1", None]
+    for command in ("GET b1", "GET b2", "MGET a1 b1", "EXISTS b1", "LRANGE b2 0 -1"):
+        assert (await ann(command)).startswith("NOPERM"), command
     assert await ann("KEYS *") == [b"a1"]
     for command in ("SET a1 5", "INCR a1", "DEL a1", "EXPIRE a1 5", "FLUSHDB", "RENAME a1 a2", "MSET a1 1 a2 2"):
         assert (await ann(command)).startswith("NOPERM"), command

@@ -22,6 +22,7 @@ def admin(server):
     with server.connect() as connection:
         for user in ("ann", "bob"):
             connection.execute(f"CREATE USER {user} PASSWORD '{PASSWORD}'")
+            connection.execute(f"GRANT CREATE ON SCHEMA public TO {user}")
         yield connection
     server.drop_namespaces()
 

@@ -33,6 +33,7 @@ from tests.servers import PASSWORDS, WAIT_S, Server, wait_until
 def ann(server: Server, admin: Wire, monkeypatch: pytest.MonkeyPatch) -> Iterator[Wire]:
     """Create the user ann, and log in."""
     run(admin, "CREATE USER ann PASSWORD 'ann-1'")
+    run(admin, "GRANT CREATE ON SCHEMA public TO ann")
     monkeypatch.setitem(PASSWORDS, "ann", "ann-1")
     wire = Wire(server, "ann")
     yield wire
@@ -284,6 +285,7 @@ def test_a_later_user_of_the_name_inherits_nothing(ann: Wire, admin: Wire) -> No
     assert run(ann, "SHOW GRANTS") == []
     assert ann.refusal(get("a", namespace="shared")).sqlstate == "3F000"
     assert fails(ann, "RESTORE NAMESPACE anns") == "3F000"
+    run(admin, "GRANT CREATE ON SCHEMA public TO ann")
     ann.execute(write)
     assert ann.rows(get("b", namespace="anns")) == [("b", 1)], "the outcome of the earlier user was not returned"
     run(admin, "DROP ROLE readers")

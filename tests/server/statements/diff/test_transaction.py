@@ -108,7 +108,7 @@ def attempt(con, chance, statements):
 
 def commit_and_compare(con):
     """Commit, and return the verbose rows that the transaction has shown."""
-    before = con.execute("SELECT max(revision) FROM (SHOW HISTORY LIMIT 1)").fetchone()[0]
+    before = con.execute("SELECT coalesce(max(revision), 0) FROM (SHOW HISTORY LIMIT 1)").fetchone()[0]
     shown = [diff(con, "TRANSACTION"), diff(con, "VERBOSE TRANSACTION")]
     last = con.execute("COMMIT").revision
     if last is None or last <= before:

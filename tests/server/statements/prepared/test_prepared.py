@@ -97,7 +97,8 @@ class Side:
     def __init__(self, folder, after, stack, monkeypatch):
         self.connection = stack.enter_context(kvql.connect(folder, autocommit=True))
         self.connection.executescript(
-            "CREATE NAMESPACE n; CREATE NAMESPACE m; USE n; CREATE USER ann PASSWORD 'a long secret'"
+            "CREATE NAMESPACE n; CREATE NAMESPACE m; USE n; CREATE USER ann PASSWORD 'a long secret';"
+            "GRANT CREATE ON SCHEMA public TO ann"
         )
         self.executor, self.lane, self._after, self._patch = executor_of(self.connection), Lane("n"), after, monkeypatch
         stack.callback(self.lane.rollback)

@@ -97,7 +97,7 @@ def test_a_view_cannot_read_a_report(con, kind):
 @pytest.mark.long
 def test_ports_and_privileges():
     with started() as server, server.connect("main") as admin:
-        admin.executescript(f"{SETUP}; PUT a 1; GRANT READ ON NAMESPACE main TO user")
+        admin.executescript(f"{SETUP}; PUT a 1; GRANT READ ON NAMESPACE main TO user; PUT b 2")
         with server.connect("main", user="user") as user:
             query = "SELECT DISTINCT namespace FROM (SHOW DIFF VERBOSE REVISION WHERE TRUE)"
             assert user.execute(query).fetchall() == [("main",)]

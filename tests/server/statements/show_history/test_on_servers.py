@@ -46,11 +46,7 @@ def test_nothing_is_shown_about_hidden_tables(admin: Any, user: Any) -> None:
         BEGIN; INSERT INTO open VALUES (1); INSERT INTO hidden VALUES (1); DROP INDEX hidden_id; COMMIT;
         INSERT INTO open SELECT id + 1 FROM hidden"""
     )
-    shown = [
-        ({"open": {"inserted": 1}}, None),
-        ({"open": {"inserted": 1}}, "INSERT INTO open VALUES (?)"),
-        ({"open": {"definition": "created"}}, "CREATE TABLE open (id int, PRIMARY KEY (id))"),
-    ]
+    shown = [({"open": {"inserted": 1}}, None), ({"open": {"inserted": 1}}, "INSERT INTO open VALUES (?)")]
     assert listed(user) == shown
     assert listed(user, "WHERE statements LIKE '%hidden%' OR inserted > 1") == []
     with pytest.raises(kvql.Error, match="3F000"):
@@ -67,7 +63,7 @@ def test_hidden_keys_are_not_counted(admin: Any, user: Any) -> None:
         """PUT a1 1, b1 1, b2 1; GRANT READ ON NAMESPACE main WHERE key LIKE 'a%' TO user;
         UPDATE b1 2 COMMENT 'hidden'; UPDATE main SET value = 3; TRUNCATE main"""
     )
-    counts = [{"deleted": 1}, {"updated": 1}, {"inserted": 1, "definition": "created"}]
+    counts = [{"deleted": 1}, {"updated": 1}]
     assert listed(user) == [({"main": one}, None) for one in counts]
 
 
@@ -155,10 +151,7 @@ def test_a_hidden_key_finds_no_commit(admin: Any, user: Any) -> None:
     for where in ("key = 'secret'", "key LIKE 's%'", "upper(key) = 'SECRET'", "1 / (length(key) - 6) > 0"):
         assert listed(user, f"WHERE key NOT LIKE '%:%' AND {where}") == listed(user, "WHERE key = 'secret'") == []
     assert listed(user, "WHERE 1 / (strpos(key, 'secret') - 1) <> 0") == listed(user, "WHERE key = 'mine:1'")
-    assert [changes for changes, _ in listed(user, "WHERE key = 'mine:1'")] == [
-        {"main": {"updated": 1}},
-        {"main": {"inserted": 1, "definition": "created"}},
-    ]
+    assert [changes for changes, _ in listed(user, "WHERE key = 'mine:1'")] == [{"main": {"updated": 1}}]
 
 
 def test_a_prepared_statement_finds_the_commits_of_a_row(ports: Server, admin: Any) -> None:

@@ -33,6 +33,7 @@ class Supervision(Mishap):
         self.twin = Store(script=self._setup)
         self.story = [self._setup]
         self.store("CREATE USER agent PASSWORD 'a-long-password'; ALTER USER agent SET (max_unreviewed_rows = 10000)")
+        self.store("GRANT CREATE ON SCHEMA public TO agent")
         for name, *_ in self.store("SHOW NAMESPACES"):
             self.store(f"GRANT ADMIN ON NAMESPACE {name} TO agent")
         with closing(self.store.engine.snapshot()) as snapshot:

@@ -147,7 +147,7 @@ def test_a_copy_needs_read_and_a_rename_needs_write(store: TimedStore) -> None:
     store("GRANT WRITE ON NAMESPACE other WHERE KEY LIKE 'a:%' TO ann")
     assert ann.refusal("RENAME PREFIX '' INTO other").sqlstate == "42501"
     assert ann.refusal("COPY PREFIX a: TO c: INTO other").sqlstate == "42501"
-    assert ann.refusal("COPY KEY secret TO a:3 INTO other").sqlstate == "02000"
+    assert ann.refusal("COPY KEY secret TO a:3 INTO other").sqlstate == "42501"
     assert [row[0] for row in ann("CHECK ACCESS RENAME PREFIX a: INTO other")] == [False, True]
     assert [row[0] for row in ann("CHECK ACCESS COPY PREFIX a: TO c: INTO other")] == [True, False]
     assert ann.result("COPY PREFIX '' INTO other").row_count == 2

@@ -19,6 +19,7 @@ def create_account(admin):
 
     def create(name):
         admin.run(f"""CREATE USER "{name}" PASSWORD '{PASSWORD}'; GRANT WRITE ON NAMESPACE stock TO "{name}" """)
+        admin.run(f'GRANT CREATE ON SCHEMA public TO "{name}"')
         admin.run(f'ALTER USER "{name}" SET (max_unreviewed_rows = 500)')
         names.append(name)
         return Http(admin.port, basic(name, PASSWORD))

@@ -115,7 +115,8 @@ async def test_a_script_has_the_rights_of_its_user(door: Door) -> None:
     root, ann = await door.log_in("root"), await door.log_in()
     await root("MSET secret 1 ann1 2")
     await root("KVQL", "GRANT WRITE ON NAMESPACE main WHERE KEY LIKE 'ann%' TO ann")
-    assert await ann("EVAL", "return {redis.call('keys', '*'), redis.call('get', 'secret')}", 0) == [[b"ann1"], None]
+    assert await ann("EVAL", "return redis.call('keys', '*')", 0) == [b"ann1"]
+    assert "NOPERM" in await ann("EVAL", "return redis.call('get', 'secret')", 0)
     assert "NOPERM" in await ann("EVAL", "redis.call('incr', 'ann1') redis.call('set', 'secret', 0)", 0)
     assert await root("MGET secret ann1") == [b"1", b"2"]
 

@@ -111,11 +111,11 @@ def test_an_undo_by_a_condition_never_mixes_them_either(store: Store) -> None:
 
 @pytest.mark.parametrize("refresh", REFRESHES)
 def test_an_undo_names_the_view_that_it_leaves_outdated(store: Store, refresh: str) -> None:
+    ann = user(store, "ann")
+    store("GRANT WRITE ON NAMESPACE sale TO ann")
     undo = store.happen("UPDATE sale SET cents = 6")
     assert not store.first.result(f"DRY RUN {undo}").notices
     store(f"{refresh}; CREATE MATERIALIZED VIEW top AS SELECT * FROM best")
-    ann = user(store, "ann")
-    store("GRANT WRITE ON NAMESPACE sale TO ann")
     [notice] = ann.result(f"DRY RUN {undo}").notices
     assert notice.message == "computed from the mistake: another user's materialized view may be out of date"
     store("; ".join([one.hint for one in findings_of(store.first.result(undo))]))

@@ -76,9 +76,10 @@ def test_rights_by_prefix_cover_members(server, admin):
         admin.execute("PUSH a 3")
         con.execute("PUSH c 3")
         assert [next(watch).key for _ in range(4)] == ["b", "b", None, "c"]
-        for rest in ("", "AS OF TIMESTAMP now()", "WHERE key IN ('a', 'b', 'c')"):
+        for rest in ("", "AS OF TIMESTAMP now()", "WHERE key IN ('b', 'c')"):
             assert con.execute(f"SELECT count(*) FROM MEMBERS OF shop {rest}").fetchall() == [(3,)]
         for text in (
+            "SELECT * FROM MEMBERS OF shop WHERE key IN ('a', 'b')",
             "POP a",
             "POP b WAIT 1h",
             "PUSH b 1",
