@@ -89,10 +89,10 @@ def test_a_gateway_sees_no_history_from_before(engine: str, tmp_path: Path) -> N
     """A namespace may have had secrets until it became public."""
     made = TimedStore(engine, tmp_path)
     made("CREATE NAMESPACE shop; USE shop; PUT a 'secret'")
+    ann = user(made, "ann", "GRANT READ ON NAMESPACE shop WHERE KEY LIKE 'a%' TO ann")
     secret = made.revision
     made("UPDATE a 'old'; ALTER NAMESPACE shop SET (public = TRUE); UPDATE a 'new'")
     newest = made.revision
-    ann = user(made, "ann", "GRANT READ ON NAMESPACE shop WHERE KEY LIKE 'a%' TO ann")
     assert ann(f"SELECT value FROM shop AS OF REVISION {secret}") == [("secret",)]
     gateway = user(made, "edge", "GRANT gateway TO edge")
     assert gateway(f"SELECT value FROM shop AS OF REVISION {newest - 1}") == [("old",)]
@@ -102,7 +102,7 @@ def test_a_gateway_sees_no_history_from_before(engine: str, tmp_path: Path) -> N
     for statement in (f"SELECT * FROM shop AS OF REVISION {secret}", f"WATCH shop FROM REVISION {secret}"):
         assert gateway.refusal(statement).sqlstate == "72000"
     made("GRANT READ ON NAMESPACE shop TO edge")
-    assert gateway(f"SELECT value FROM shop AS OF REVISION {secret}") == [("secret",)]
+    assert gateway.refusal(f"SELECT value FROM shop AS OF REVISION {secret}").sqlstate == "72000"
     made("REVOKE READ ON NAMESPACE shop FROM edge; ALTER NAMESPACE shop SET (public = FALSE)")
     made("UPDATE a 'secret again'; ALTER NAMESPACE shop SET (public = TRUE, max_age = '2s')")
     assert gateway.refusal(f"SELECT * FROM shop AS OF REVISION {newest}").sqlstate == "72000"

@@ -186,7 +186,7 @@ def rights_on(subject: Subject, record: Namespace) -> Rights:
     published = record.published if hidden else 0
     periods = [*subject.periods, *access_periods.through(subject.memberships, record.grants, record.periods)]
     if periods and BY_GATEWAY in grants:
-        periods.append(Period(GATEWAY, since=record.published, time=NEVER))
+        periods.append(Period(GATEWAY, since=record.published + 1, time=NEVER))
     horizon = access_periods.horizon(periods, record.since)
     return Rights(max(g.right for g in grants), None if writes is None else Reach(reads, writes), published, horizon)
 

@@ -12,7 +12,7 @@ from tests.servers import Server
 
 def test_a_join_of_two_series_obeys_the_limit_on_combinations() -> None:
     join = "FROM generate_series(1, 100000) a, generate_series(1, 100000) b"
-    with kvql.connect(":memory:") as con:
+    with kvql.connect(":memory:", autocommit=True) as con:
         assert len(con.execute(f"SELECT a, b {join} LIMIT 3").fetchall()) == 3
         with pytest.raises(kvql.Error, match="join is too large"):
             con.execute(f"SELECT count(*) {join}").fetchall()
@@ -23,6 +23,8 @@ def test_the_client_accepts_any_message_that_its_server_may_send(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("KVQL_SERVER_MESSAGE_BYTES_MAX", "128MB")
+    monkeypatch.setenv("KVQL_SERVER_QUERY_BYTES_MAX", "256MB")
+    monkeypatch.setenv("KVQL_SERVER_USER_BYTES_MAX", "1GB")
     server = Server(tmp_path).start()
     try:
         with server.connect() as con:
