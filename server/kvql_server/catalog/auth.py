@@ -666,7 +666,8 @@ class Access:
 
             await schemas.check_creation(transaction, subject, schema_of(name))
         elif not await self.may_create(transaction, subject):
-            raise refused(name, self.creation_hint(subject))
+            hint = f"if it exists, ask its owner for a GRANT; {self.creation_hint(subject)}"
+            raise refused(name, self._why_nobody_creates(subject) or hint)
 
 
 def _rights_changed(name: str) -> Error:
