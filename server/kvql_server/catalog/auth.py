@@ -253,7 +253,8 @@ class Access:
             return known[2]
         memberships = access_periods.memberships(name, user, {one: role.id for one, role in held.items()})
         former = {one.to for one in user.memberships}.difference(held)
-        holders = [user, *held.values(), *[await self.catalog.role(transaction, one) for one in sorted(former)]]
+        holders: list[User | Role | None] = [user, *held.values()]
+        holders += [await self.catalog.role(transaction, one) for one in sorted(former)]
         periods = [access_periods.through(memberships, one.grants, one.periods) for one in holders if one is not None]
         subject = Subject(
             name,

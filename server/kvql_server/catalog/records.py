@@ -2,9 +2,10 @@
 are transactional, durable and part of backups, like all data.
 
 The keys are ``namespace/NAME``, ``dropped/NAME/TIME`` (dropped namespaces that can be restored), ``storage/NAME``,
-``sequences/NAME``, ``user/NAME``, ``key/KID`` (signing keys), ``token/…`` (refresh tokens and revocations) and
-``known/NAME`` (users that were created from users.json). The values are JSON objects. If another commit changes a
-record that a transaction has read, the transaction cannot commit, because the user's rights may have changed.
+``sequences/NAME``, ``user/NAME``, ``key/KID`` (signing keys), ``token/…`` (refresh tokens and revocations),
+``known/NAME`` (users that were created from users.json) and ``grant/create``. The values are JSON objects. If another
+commit changes a record that a transaction has read, the transaction cannot commit, because the user's rights may have
+changed.
 
 The engine keeps the pairs of a namespace under a name called its *storage*. At first this is the name of the namespace.
 It stays the same if the namespace is dropped, or restored under another name. If a new namespace then gets the old

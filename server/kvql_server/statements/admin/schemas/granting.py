@@ -69,7 +69,8 @@ async def _creation_in_public(changes: Schema, command: pb.GrantSchemaCommand) -
     elif call.principal.local and await roles.is_unused(transaction, call, grantee):
         changes.notices.append(Notice(f"user {short(grantee)} does not exist, so nothing was changed"))
     else:
-        holder = replace(await roles.existing(transaction, call, grantee), creates=not command.revoke)
+        holder = await roles.existing(transaction, call, grantee)
+        holder = replace(holder, creates=not command.revoke)
         transaction.put(SYSTEM_NAMESPACE, (USER if isinstance(holder, User) else ROLE) + grantee, encode(holder), None)
         if command.revoke and isinstance(holder, User):
             subject = await call.access.with_roles(transaction, grantee, holder)
