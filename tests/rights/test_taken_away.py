@@ -188,9 +188,10 @@ def test_a_statement_that_still_runs(store: TimedStore, taken: str, text: str, m
     monkeypatch.setattr(
         "kvql_server.request.running_request.CHECK_S", 0
     )  # do not wait until the statement has already run for half a second
+    session = ann(store, taken)
     then = store.revision
     store("USE shop; UPDATE k2 7; UPDATE k3 8")
-    session, before = ann(store, taken), store("SELECT * FROM shop")
+    before = store("SELECT * FROM shop")
     work = Interrupted(WAIT_S)
     work.then = partial(store, TAKEN[taken][1])
     request = compile_statement(parse(text.replace("{r}", str(then)))[0])

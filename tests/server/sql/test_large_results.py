@@ -23,12 +23,12 @@ def test_the_client_accepts_any_message_that_its_server_may_send(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("KVQL_SERVER_MESSAGE_BYTES_MAX", "128MB")
-    monkeypatch.setenv("KVQL_SERVER_QUERY_BYTES_MAX", "256MB")
     monkeypatch.setenv("KVQL_SERVER_USER_BYTES_MAX", "1GB")
     server = Server(tmp_path).start()
     try:
-        with server.connect() as con:
-            [row] = con.execute(f"SELECT {', '.join(['v'] * 70)} FROM (SELECT repeat('x', 1000000) AS v)").fetchall()
+        with server.connect("main") as con:
+            con.execute("PUT a ?", ["x" * 1_000_000])
+            [row] = con.execute(f"SELECT {', '.join(['value'] * 70)} FROM main").fetchall()
         assert sum(map(len, row)) == 70_000_000
     finally:
         server.stop()
