@@ -27,8 +27,8 @@ def test_the_client_accepts_any_message_that_its_server_may_send(
     server = Server(tmp_path).start()
     try:
         with server.connect("main") as con:
-            con.execute("PUT a ?", ["x" * 1_000_000])
+            con.execute("PUT a ?", ["é" * 500_000])
             [row] = con.execute(f"SELECT {', '.join(['value'] * 70)} FROM main").fetchall()
-        assert sum(map(len, row)) == 70_000_000
+        assert sum(len(value.encode()) for value in row) == 70_000_000
     finally:
         server.stop()
