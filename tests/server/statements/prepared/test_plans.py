@@ -290,7 +290,10 @@ def test_a_plan_follows_the_time_zone(con, plannings):
 
 def test_a_plan_follows_a_reloaded_limit(con, plannings, monkeypatch):
     text = warmed(con, "SELECT array_agg(name) FROM pets WHERE id > $1")
-    monkeypatch.setattr(executor_of(con), "settings", replace(executor_of(con).settings, query_bytes_max=100))
+    executor = executor_of(con)
+    monkeypatch.setattr(executor, "settings", replace(executor.settings, query_bytes_max=100))
+    monkeypatch.setattr(executor.pipeline.policy, "settings", executor.settings)
+    executor.pipeline.policy.renew()  # as a reload does
     with pytest.raises(kvql.Error, match="exceeded its limit"):
         ask(con, text, 1)
 
