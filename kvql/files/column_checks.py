@@ -2,25 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Mapping, Sequence
+import re
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from functools import cache
 from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.files import formats
 from kvql.files.column_flow import ColumnFlow, Columns, FileColumn, Output, Relation, Stored, Use
 from kvql.files.description import Description
 from kvql.files.hints import add_option
 from kvql.files.host import Session
 from kvql.files.reading import DataFile
 from kvql.files.undecided import Undecided, refusal
-from kvql.language.names import short
+from kvql.language.names import quoted, short
 from kvql.node import Node, changed
 from kvql.values.texts import GAP_MARKERS, NULL_MARKERS, shorten
 
 _BOOLEAN_WORDS: Final = frozenset({"true", "false", "t", "f", "yes", "no", "y", "n"})
 _UNTYPED: Final = ("", "any", "json", "jsonb")
 _NUMBERS: Final = ("integer", "decimal")
+_INFERRED: Final = (formats.CSV, formats.TSV, formats.XLSX)
+_is_number: Final = re.compile(r"[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)").fullmatch
 Located = Callable[[Hashable, Error], Error]
 """Completes an error about a source with the file's name, and prints the options in its hint as part of the source."""
 
@@ -47,6 +51,28 @@ class ColumnChecks:
             uses = [(one, self._unsafe_use(FileColumn(source, name), one)) for name, one in undecided.items()]
             if unsafe := [(one, use) for one, use in uses if use is not None]:
                 raise self._located(source, refusal([one for one, _ in unsafe], unsafe[0][1].value))
+
+    def _refuse_text_as_number(self, column: FileColumn, use: Use) -> None:
+        """Raise an error if a column that was inferred to be text has a cell that a numeric use would skip."""
+        if not self._any(column, _is_inferred_text):
+            return
+        cell = next((cell for cell in self._cells(column) if not _is_number(cell)), None)
+        if cell is None:
+            return
+        name = quoted(column.name)
+        message = f"cannot {use.value} column {short(column.name)} as a number, because it contains {shorten(cell)}"
+        hint = f"to treat such cells as NULL, use TRY_CAST({name} AS numeric)"
+        if cell[0].isdecimal():
+            leading = f"TRY_CAST(substring({name} FROM '^-?[0-9.]+') AS numeric)"
+            hint = f"to take the number at the start of each cell, use {leading}; {hint}"
+        raise self._located(column.source, errors.error(errors.BAD_CAST, message, hint=hint))
+
+    def _cells(self, column: FileColumn) -> Iterator[str]:
+        """Yield the strings of a column without their padding, except for blank ones and markers of NULL."""
+        for file in self._files[column.source]:
+            for piece in file.pieces if column.name in file.names else ():
+                cells = [cell.strip() for cell in piece.values(column.name) if type(cell) is str]
+                yield from [cell for cell in cells if cell and cell not in NULL_MARKERS and cell not in GAP_MARKERS]
 
     def _unsafe_use(self, column: FileColumn, undecided: Undecided) -> Use | None:
         harmless = (Use.TEXT, Use.NULL_TEST if undecided.is_spelling else Use.CAST)
@@ -101,21 +127,23 @@ class ColumnChecks:
 
     def with_casts(self, statement: Any) -> Any:
         """Return the statement with a cast around each column of strings that it clearly uses as another type: words
-        such as Yes and No as booleans, and zero-padded digits such as 07 as numbers."""
+        such as Yes and No as booleans, and zero-padded digits such as 07 as numbers. Raise 22P02 if a
+        cell doesn't fit that type."""
         flow = self._flow
+        for column, use in flow.quantities.items():
+            self._refuse_text_as_number(column, use)
         types = {id(node): "boolean" for node, columns in flow.conditions if any(map(self._has_boolean_words, columns))}
-        types |= {id(node): "numeric" for node, columns in flow.numbers if self._has_only_digits(columns)}
+        types |= {id(node): "numeric" for node, columns in flow.numbers if self._has_only_numbers(columns)}
         return _with_casts(statement, types) if types else statement
 
-    def _has_only_digits(self, columns: Columns) -> bool:
+    def _has_only_numbers(self, columns: Columns) -> bool:
         if len(columns) != 1:
             return False
         [column] = columns
         files = self._files[column.source]
-        if not all(column.name in file.with_digits for file in files):
+        if not all(_is_inferred_text(file, column.name) for file in files):
             return False
-        cells = (cell.strip() for file in files for piece in file.pieces for cell in piece.values(column.name) if cell)
-        return all(cell.isdecimal() or not cell or cell in NULL_MARKERS or cell in GAP_MARKERS for cell in cells)
+        return all(map(_is_number, self._cells(column)))
 
     def _has_boolean_words(self, column: FileColumn) -> bool:
         files = [file for file in self._files[column.source] if column.name in file.names]
@@ -134,6 +162,12 @@ class ColumnChecks:
             hint += add_option("null", sorted(others)[:8], column.name)
             raise self._located(column.source, errors.error(errors.BAD_CAST, message, hint=hint))
         return bool(words)
+
+
+def _is_inferred_text(file: DataFile, name: str) -> bool:
+    """Return whether KVQL itself has chosen to read a column as plain text, rather than the user or the format."""
+    is_inferred = file.format in _INFERRED and file.options.type_of(name) is None
+    return is_inferred and file.types.get(name) == "text" and name not in file.times
 
 
 def _is_text(kind: str) -> bool:

@@ -99,6 +99,8 @@ class ColumnFlow:
         """The operands that are used as booleans."""
         self.numbers: list[tuple[ast.Expression, Columns]] = []
         """The operands that are compared with a number, or added up."""
+        self.quantities: dict[FileColumn, Use] = {}
+        """The columns of those operands, unless they are only tested for equality, as a code may be."""
         self._statement(statement, ())
 
     def _use(self, columns: Iterable[FileColumn], use: Use) -> None:
@@ -257,11 +259,13 @@ class ColumnFlow:
             self._use(columns, Use.COMPARE)
             self.conditions.append((node, columns))
 
-    def _number(self, node: ast.Expression, scope: Scope, use: Use) -> None:
+    def _number(self, node: ast.Expression, scope: Scope, use: Use, *, is_equality: bool = False) -> None:
         columns = self._value(node, scope)
         self._use(columns, use)
         if isinstance(node, ast.Column):
             self.numbers.append((node, columns))
+            if not is_equality:
+                self.quantities |= dict.fromkeys(columns, use)
 
     def _operands(self, node: Any, scope: Scope, use: Use) -> None:
         """Note the same use for all expressions in a tuple, or in the fields of a node."""
@@ -326,12 +330,12 @@ class ColumnFlow:
                 self._operands(node, scope, Use.TEXT)
             case ast.In(operand, items) if items and all(map(_is_word, items)):
                 self._operands(node, scope, Use.TEXT)
-            case ast.Compare(_, operand, other) if _is_number(other):
-                self._number(operand, scope, Use.COMPARE)
-            case ast.Compare(_, other, operand) if _is_number(other):
-                self._number(operand, scope, Use.COMPARE)
+            case ast.Compare(operator, operand, other) if _is_number(other):
+                self._number(operand, scope, Use.COMPARE, is_equality=operator == "=")
+            case ast.Compare(operator, other, operand) if _is_number(other):
+                self._number(operand, scope, Use.COMPARE, is_equality=operator == "=")
             case ast.In(operand, items) if items and all(map(_is_number, items)):
-                self._number(operand, scope, Use.COMPARE)
+                self._number(operand, scope, Use.COMPARE, is_equality=not node.negated)
             case ast.Between(operand, low, high) if _is_number(low) and _is_number(high):
                 self._number(operand, scope, Use.COMPARE)
             case ast.Compare(_, left, right) | ast.Quantified(_, left, right):

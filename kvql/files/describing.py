@@ -9,10 +9,15 @@ from kvql.files.column_types import value_types
 from kvql.files.pages import Texts
 from kvql.protocol.inputs import Input
 from kvql.values import Json, Type
-from kvql.values.date_texts import DATE, TIMESTAMP
+from kvql.values.date_texts import DATE, MONTH, QUARTER, TIMESTAMP
 
 _COLUMNS: Final = ("kind", "name", "value")
-_OF_TIMES: Final = {DATE: "text (dates)", TIMESTAMP: "text (timestamps)"}
+_OF_TIMES: Final = {
+    DATE: "text (dates)",
+    TIMESTAMP: "text (timestamps)",
+    MONTH: "text (months)",
+    QUARTER: "text (quarters)",
+}
 
 
 def described(rows: Input) -> Input:

@@ -86,16 +86,19 @@ def decoded(file: BinaryIO, encoding: str | None = None, *, has_options: bool = 
             if text:
                 yield text
             if invalid:
-                raise _wrong_encoding(f"invalid {name}: byte 0x{rest[:2]} on line {line}", has_options)
+                raise _wrong_encoding(f"invalid {name}: byte 0x{rest[:2]} on line {line}", has_options, is_byte=True)
     except UnicodeError as e:
         raise _wrong_encoding(f"invalid {encoding}: {e}", has_options) from None
 
 
-def _wrong_encoding(message: str, has_options: bool) -> Error:
+def _wrong_encoding(message: str, has_options: bool, *, is_byte: bool = False) -> Error:
     hint = "save the file as UTF-8"
     if has_options:
         hint += ", or " + add_option("encoding", None) + " with the encoding that it was saved in"
         hint += ", such as 'windows-1252', 'shift_jis', 'utf-16-le' or 'utf-32'"
+    if has_options and is_byte:
+        hint += "; if you don't know it, or the file mixes several, " + add_option("encoding", "latin-1")
+        hint += ", which accepts every byte, but may garble the characters outside ASCII"
     return errors.error(errors.SYNTAX, message, hint=hint)
 
 

@@ -1399,9 +1399,11 @@ class TimeColumn(_message.Message):
     column: _builtins.int
     """The index in the columns of the input."""
     kind: _builtins.str
-    """"timestamp" or "date" for ISO 8601. For times of day, their spelling: "H:MM" or "HH:MM", perhaps followed by ":SS"."""
+    """"timestamp" or "date" for ISO 8601. For times of day, their spelling: "H:MM" or "HH:MM", perhaps followed by ":SS".
+    "YYYY-MM" for months in that spelling, and "quarter" for the first days of quarters.
+    """
     order: _builtins.str
-    """"dmy" or "mdy", if constants such as 01/02/2026 are dates."""
+    """"dmy" or "mdy", if constants such as 01/02/2026 are dates. "periods", if 2026-04 and Q2 2026 stand for 1 April."""
     spelling: _builtins.str
     """For timestamps: any text that is equal for two columns if their texts can be compared with each other.
     For any kind: "as written", if the server must convert the texts to this kind before it compares or sorts them.

@@ -41,7 +41,8 @@ _ZONES: Final = {
 }  # fmt: skip
 """The zones of RFC 5322, section 4.3, and others that have only one meaning. IST and BST have several."""
 _CLOCK: Final = (
-    r"(?P<hour>[0-9]{1,2}):(?P<minute>[0-9]{2})(?P<seconds>:[0-9]{2}(?:[.,][0-9]{1,9})?)?"
+    r"(?=[0-9]{1,2}:|(?:1[0-2]|0?[1-9])[ \u202f]?[AP]\.?M(?!.*[-+]))"  # only a time such as 9pm can omit its minutes
+    r"(?P<hour>[0-9]{1,2})(?::(?P<minute>[0-9]{2})(?P<seconds>:[0-9]{2}(?:[.,][0-9]{1,9})?)?)?"
     r"(?:[ \u202f]?(?P<half>[AP])\.?M\.?)?"
 )
 _ZONE: Final = rf"(?P<zone> ?(?:{'|'.join(_ZONES)}|[-+][0-9]{{2}}(?::?[0-9]{{2}})?))?"
@@ -72,6 +73,13 @@ _WITH_WORDS: Final = (
     rf"{_NAME}(?:[- /]|, | de ){_MONTH_YEAR}",
     rf"{_MONTH_YEAR}[- /]{_NAME}",
 )
+_PERIODS: Final = (
+    re.compile(rf"{_MONTH_YEAR}-(?P<month>0[1-9]|1[0-2])").fullmatch,
+    re.compile(rf"[Qq](?P<quarter>[1-4])[- /]?{_MONTH_YEAR}").fullmatch,
+    re.compile(rf"{_MONTH_YEAR}[- /]?[Qq](?P<quarter>[1-4])").fullmatch,
+)
+is_iso_prefix: Final = re.compile("[0-9]{4}(?:-[0-9]{2})?").fullmatch
+"""Matches a year or a month, which can be compared as text with the dates of ISO 8601."""
 _TOKENS: Final = {
     "YYYY": "%Y", "YY": "%y", "MMMM": "%B", "MONTH": "%B", "MMM": "%b", "MON": "%b", "HH24": "%H", "HH12": "%I",
     "HH": "%H", "MI": "%M", "MM": "%m", "M": "%m", "DD": "%d", "D": "%d", "SS": "%S", "AM": "%p", "PM": "%p",
@@ -86,8 +94,12 @@ Converter = Callable[[str], str | None]
 """Returns the ISO text for a cell, or None if it is not a date of this format."""
 TIMESTAMP: Final = "timestamp"
 DATE: Final = "date"
+MONTH: Final = "YYYY-MM"
+QUARTER: Final = "quarter"
 DAY_FIRST: Final = "dmy"
 MONTH_FIRST: Final = "mdy"
+PERIODS: Final = "periods"
+"""The order of a column of months or quarters. Only there do ``2026-04`` and ``Q2 2026`` stand for 1 April."""
 _ORDERS: Final = {DAY_FIRST: DAY_FIRST, "dayfirst": DAY_FIRST, MONTH_FIRST: MONTH_FIRST, "monthfirst": MONTH_FIRST}
 
 
@@ -95,9 +107,10 @@ class TimeForm(NamedTuple):
     """How a column of texts spells its times."""
 
     kind: str
-    """``TIMESTAMP``, ``DATE``, or for times of day ``H:MM`` or ``HH:MM``, perhaps followed by ``:SS``."""
+    """``TIMESTAMP``, ``DATE``, ``MONTH``, ``QUARTER``, or for times of day ``H:MM`` or ``HH:MM``, perhaps followed by
+    ``:SS``."""
     order: str = ""
-    """``DAY_FIRST`` or ``MONTH_FIRST``, if the file had the years at the end."""
+    """``DAY_FIRST`` or ``MONTH_FIRST``, if the file had the years at the end, or ``PERIODS``."""
     spelling: str = ""
     """For timestamps: a text that differs between two columns if they cannot be compared as texts.
     For any kind: ``TIMES_AS_WRITTEN``, if the cells are not yet in this form."""
@@ -195,12 +208,24 @@ def parts_of(cell: str) -> dict[str, str] | None:
     return None if "name" in parts and parts["name"].lower() not in _MONTH_NUMBERS else parts
 
 
+def period_of(cell: str) -> tuple[str, str] | None:
+    """Return the kind and the first day of a period such as ``2026-04`` or ``Q2 2026``, or None for any other cell."""
+    found = next(filter(None, (pattern(cell) for pattern in _PERIODS)), None)
+    if found is None:
+        return None
+    if "month" in found.groupdict():
+        return MONTH, f"{cell}-01"
+    return QUARTER, f"{found['year']}-{3 * int(found['quarter']) - 2:02}-01"
+
+
 def as_iso(cell: str, order: str = "", *, is_uniform: bool = False, in_utc: bool = False) -> str | None:
     """Return a date or a time as ISO 8601 writes it, or None if the cell is not a valid one.
 
     A time of day, and a date that begins with the year, keep their precision. With ``is_uniform``, each time has a
     ``T`` and seconds. With ``in_utc``, it is also converted to UTC.
     """
+    if order == PERIODS and (period := period_of(cell.strip())):
+        return period[1]
     parts = parts_of(cell.strip())
     if parts is None:
         return None
@@ -246,12 +271,14 @@ def _date(parts: dict[str, str], order: str) -> str | None:
 
 
 def _clock(parts: dict[str, str]) -> str | None:
-    hour, seconds = int(parts["hour"]), parts.get("seconds", "")
-    if parts["minute"] > "59" or seconds[1:3] > "59":
+    hour = int(parts["hour"])
+    minute = parts.get("minute", "00")
+    seconds = parts.get("seconds", "")
+    if minute > "59" or seconds[1:3] > "59":
         return None
     if "half" in parts:
         hour = hour % 12 + (12 if parts["half"].upper() == "P" else 0)
-    return f"{hour:02}:{parts['minute']}{seconds}"
+    return f"{hour:02}:{minute}{seconds}"
 
 
 def suggestions(example: str, orders: list[str]) -> list[str]:
@@ -278,9 +305,13 @@ def form_of(pattern: str, example: str) -> TimeForm:
 
 
 def are_times(*texts: str, form: TimeForm) -> bool:
-    """Return whether all these constants are times of a column's kind. A part such as ``2026-01`` is not."""
-    found = [as_iso(text, form.order, in_utc=True) for text in texts]
-    return all(iso is not None and ("-" in iso) == (form.kind in (DATE, TIMESTAMP)) for iso in found)
+    """Return whether all these constants are times of a column's kind. A part such as ``2026-01`` is not, unless
+    the column has periods."""
+    found = [
+        as_iso(text, form.order, in_utc=True) for text in texts if form.order != PERIODS or not is_iso_prefix(text)
+    ]
+    has_dates = form.kind in (DATE, TIMESTAMP, MONTH, QUARTER)
+    return all(iso is not None and ("-" in iso) == has_dates for iso in found)
 
 
 def meaning(text: str, *, form: TimeForm) -> str | datetime:
@@ -290,7 +321,9 @@ def meaning(text: str, *, form: TimeForm) -> str | datetime:
         return text
     if "-" not in iso:
         return _like_clocks(iso, form.kind)
-    is_date = form.kind == DATE and "T" not in iso
+    if form.kind == MONTH:
+        return iso.removesuffix("T00:00:00Z").removesuffix("-01")
+    is_date = form.kind != TIMESTAMP and "T" not in iso
     return iso if is_date else datetime.fromisoformat(iso).replace(tzinfo=UTC)
 
 

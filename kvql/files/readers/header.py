@@ -215,13 +215,26 @@ def has_row_names(rows: Sequence[Row], delimiter: str) -> bool:
     )
 
 
+def unnamed_cells(rows: Sequence[Row]) -> int:
+    """Return how many more cells the rows have than the header, if most of them have values in those cells."""
+    header, *below = rows
+    width = len(header.cells)
+    longer = [row for row in below if length(row.cells) > width]
+    return usual_width(longer) - width if 2 * len(longer) > len(below) else 0
+
+
 def fewest_cells(rows: Sequence[Row], width: int) -> int:
     """Return how few cells a row may have. That is less than ``width`` if the file leaves out empty cells at the end
-    of its rows: several rows are short, their cells fit their columns, and no row ends with an empty cell."""
+    of its rows: several rows are short, their cells fit their columns, and no row ends with an empty cell. Whole
+    rows may end with empty cells if the short rows only lack columns that are always empty."""
     short = [row for row in rows if 1 < len(row.cells) < width]
     whole = [row for row in rows if len(row.cells) == width]
-    is_inside = len(short) > 1 and bool(whole) and short[0].line < whole[-1].line  # not only remarks below the table
-    if not is_inside or any(not row.cells[-1] for row in (*short, *whole)):
+    if len(short) < 2 or not whole or any(not row.cells[-1] for row in short):
+        return width
+    used = max([length(row.cells) for row in whole])
+    lack_unused_columns = all(len(row.cells) == used for row in short)
+    is_inside = short[0].line < whole[-1].line  # not only remarks below the table
+    if not lack_unused_columns and not (is_inside and all(row.cells[-1] for row in whole)):
         return width
     usual = _usual_shapes(whole, width)
     pairs = [pair for row in short for pair in zip(row.cells, usual, strict=False)]

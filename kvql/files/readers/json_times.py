@@ -66,7 +66,8 @@ class MemberTimes:
         count = 0
         given = self._given(name)
         for text in filter(None, (_text(member) for member in members if member is not ABSENT)):
-            if date_texts.parts_of(text) or unclear_spelling(text) or (given and given(text)):
+            is_time = date_texts.parts_of(text) or date_texts.period_of(text)
+            if is_time or unclear_spelling(text) or (given and given(text)):
                 self._surveys[name] = TimeSurvey()
                 return
             if (count := count + 1) == _SAMPLE_ROWS:

@@ -56,6 +56,10 @@ class Table:
             )
         key_names = {KEY, *key_names}
         rows = self._without_titles(self._with_row_names(rows), key_names)
+        self._unnamed_cells = 0 if options.placement or options.header == 0 else header.unnamed_cells(rows)
+        """The number of cells that the header lacks."""
+        if options.fill and self._unnamed_cells and header.are_names(rows[0].cells):
+            rows[0] = rows[0]._replace(cells=[*rows[0].cells, *[""] * self._unnamed_cells])
         first = rows[0]
         if first.error and options.header != 0 and not (options.cells and options.header is None):
             message = f"the header on line {first.line} is not valid CSV: {first.error}"
@@ -361,6 +365,8 @@ class Table:
         if count > self.width and self._header and row.line < self._first_line + header.SAMPLE_ROWS:
             if row.line == self._first_line and count == self.width + 1:
                 hint += "; if the header is missing its first cell, " + add_option("row_names", True)
+            if self._unnamed_cells and not self._options.fill and header.are_names(self._header):
+                hint = self._short_header_hint(row)
             if header.are_names(row.cells):
                 hint += "; if this line is the header, " + add_option("skip", row.line - 1)
         if not self._options.cells and footnotes.may_be_note(row, block):
@@ -373,6 +379,14 @@ class Table:
             return errors.error(_BAD_COPY, message, hint=hint if row.text else "delete the empty line")
         what = "the header has" if self._header else "the other rows have"
         return errors.error(errors.INVALID, f"found {counted(count, 'cell')}, but {what} {self._least}", hint=hint)
+
+    def _short_header_hint(self, row: Row) -> str:
+        """Show the value that each option would give the first column, because the wrong one shifts every name."""
+        start = f"if {short(self.names[0])} is"
+        hint = f"{start} {shorten(row.cells[0])} in this row, " + add_option("fill", True)
+        if self._unnamed_cells == 1:
+            hint += f"; {start} {shorten(row.cells[1])}, " + add_option("row_names", True)
+        return hint + "; if a cell contains the delimiter, enclose it in double quotes"
 
 
 class _Doubt(NamedTuple):

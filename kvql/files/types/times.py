@@ -19,12 +19,13 @@ from kvql.files.readers.blocks import EMPTY_TEXT, Block
 from kvql.files.types.date_doubts import EXCEL_FIRST_YEAR, DateDigits, UnclearDates, unclear_dates
 from kvql.language.names import short
 from kvql.values import TIMES_AS_WRITTEN, date_texts, quote
-from kvql.values.date_texts import DATE, DAY_FIRST, MONTH_FIRST, TIMESTAMP, Converter, TimeForm
+from kvql.values.date_texts import DATE, DAY_FIRST, MONTH, MONTH_FIRST, PERIODS, TIMESTAMP, Converter, TimeForm
 from kvql.values.texts import GAP_MARKERS, NULL_MARKERS, shorten
 
 _ENOUGH: Final = 200
 """So many cells show whether a column has times."""
 _OFFSETS: Final = re.compile(r"(?m):[0-9]{2}[.,0-9]* ?(?:[AP][.M]+ ?)?([-+][0-9:]{2,5})(?: [0-9]{4})? *$").findall
+_ISO_DAY: Final = re.compile("[0-9]{4}-[0-9]{2}-[0-9]{2}").search
 _VERSION: Final = re.compile(r"[0-9]{1,2}\.[0-9]\.[0-9]{2}").fullmatch
 _ABOVE_12: Final = "(?:1[3-9]|[2-9][0-9])[-/.]"
 _CONTRADICTS: Final = {
@@ -129,6 +130,24 @@ def _parts_of(cell: str) -> dict[str, str] | None:
     return parts if 0 < numbers[0] <= 12 and numbers[1] <= 31 else None
 
 
+def _usual_period(cells: Collection[str]) -> tuple[str, str] | None:
+    """Return the kind of period that most of these cells are, and an example."""
+    periods = {cell: period[0] for cell in cells if (period := date_texts.period_of(cell))}
+    for kind, count in Counter(periods.values()).most_common(1):
+        if 2 * count > len(cells):
+            return kind, next(cell for cell, own in periods.items() if own == kind)
+    return None
+
+
+def _of_periods(name: str, kind: str, example: str) -> Times:
+    """Compare periods by their first days, but store them as they are: 2011-12 may be a season, and Q1 a fiscal one."""
+    form = TimeForm(kind, PERIODS)
+    if kind == MONTH:
+        return Times(form)
+    notice = f"column {short(name)} has quarters such as {shorten(example)}; they are converted to their first days"
+    return Times(form, partial(date_texts.as_iso, order=PERIODS), notice, is_sorted=example[0].isdigit())
+
+
 def _of_unclear_dates(name: str, example: str, dates: UnclearDates) -> Times:
     convert = date_texts.converter(dates.pattern)
     hint = "to treat them as strings, " + add_option("date_format", "", name)
@@ -175,6 +194,8 @@ class TimeSurvey:
         """The names in cells that have no day."""
         self._has_days = False
         self._unclear: tuple[str, UnclearDates] | None = None
+        self._period: tuple[str, str] | None = None
+        """The kind and an example, if the cells are periods such as ``2026-04`` or ``Q2 2026``."""
         self._is_iso = True
         """Whether each date has the spelling of ISO 8601, and no time has AM or PM."""
 
@@ -186,7 +207,7 @@ class TimeSurvey:
     @property
     def is_settled(self) -> bool:
         """Whether further cells can't change how the dates are converted."""
-        if self._sorts.total() <= _ENOUGH:
+        if self._sorts.total() <= _ENOUGH or self._period:
             return False
         if not self.is_possible:
             return True
@@ -197,6 +218,8 @@ class TimeSurvey:
     def look_at(self, block: Block, at: int) -> None:
         if not self._sorts:
             self._look_at_sample(block, at)
+        if self._period and self._period[0] == MONTH and _ISO_DAY(block.joined(at)):
+            self._period = None
         if self._sorts.total() > _ENOUGH and not self.is_possible:
             return
         lines = block.joined(at)
@@ -227,7 +250,9 @@ class TimeSurvey:
         trial._count(sample)
         self._needs_digits = trial._needs_digits
         if not trial.is_possible:
-            self._unclear = unclear_dates([cell for cell in sample if cell not in self._nulls])
+            cells = [cell for cell in sample if cell not in self._nulls]
+            self._unclear = unclear_dates(cells)
+            self._period = _usual_period(cells)
             if len(block) > _ENOUGH:
                 self._sorts[_OTHER] = len(block)
 
@@ -328,6 +353,8 @@ class TimeSurvey:
 
     def decide(self, name: str, *, is_alone: bool = True) -> Times:
         """Return what to do with the column of this name. ``is_alone`` says that no other column has times."""
+        if not self.has_times and self._period:
+            return _of_periods(name, *self._period)
         if not self.has_times:
             return _of_unclear_dates(name, *self._unclear) if self._unclear else Times()
         if 2 * self._sorts[_CLOCK] > self._sorts.total():
@@ -338,6 +365,8 @@ class TimeSurvey:
             return self._of_ambiguous_dates(name, cause, None if is_alone else name)
         start = f"column {short(name)} has dates such as {shorten(self._example)}"
         order = self._orders[0] if self._sorts[_YEAR_LAST] else ""
+        if self._months and not self._has_days:
+            order = PERIODS
         spelling = f"{sorted(self._gaps)} {sorted(self._zones)} {self._has_seconds} {self._is_iso}"
         form = TimeForm(TIMESTAMP, order, spelling) if self._hours else TimeForm(DATE, order)
         in_utc = len(self._zones) > 1

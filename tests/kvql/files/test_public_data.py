@@ -4,6 +4,7 @@ import re
 from decimal import Decimal
 
 import pytest
+from kvql_server.sql.operators import client_row_scans
 
 import kvql
 
@@ -167,3 +168,89 @@ def test_a_numeric_type_does_not_drop_units_if_that_could_change_the_values(load
 def test_the_first_hint_skips_an_unlabelled_note(load):
     message = load.fails("a,b\n1,2\n3,4\nEnd of report\n")
     assert "ignore_errors = true" in message and "fill" not in message
+
+
+def hint_for(load, query):
+    with pytest.raises(kvql.Error) as caught:
+        load.con.execute(query)
+    return caught.value.hint
+
+
+@pytest.mark.parametrize("use", ["count(*) FROM 'a.tsv' WHERE {} < 1900", "sum({}) FROM 'a.tsv'"])
+def test_text_is_not_skipped_where_a_number_is_needed(load, use):
+    write(load, ["1850", "1902", "1916", "1881/1894 (1980)", "1904/1946/1959"], "Year founded")
+    hint = hint_for(load, "SELECT " + use.format('"Year founded"'))
+    casts = re.findall(r"TRY_CAST.*?numeric\)", hint)
+    answers = [values(load, "SELECT " + use.format(cast))[0] for cast in casts]
+    assert answers == ([2, 1] if use.startswith("count") else [9453, 5668])
+
+
+def test_a_code_can_be_found_by_its_number(load):
+    write(load, ["330911", "PC 17599", "2668"])
+    assert values(load, "SELECT n FROM 'a.tsv' WHERE c = 2668") == [2]
+    assert "TRY_CAST" in hint_for(load, "SELECT n FROM 'a.tsv' WHERE c <> 2668")
+
+
+def test_the_hint_for_a_short_header_shows_what_each_option_gives(load):
+    (load.folder / "a.csv").write_text("month,ppm\n1958-03,315.7,-1\n1958-04,317.4,-1\n")
+    query = "SELECT month::text FROM 'a.csv'"
+    choices = re.findall(r"if month is '(.*?)'.*?(WITH \(.*?\))", hint_for(load, query))
+    assert [cell for cell, _ in choices] == ["1958-03", "315.7"]
+    assert all(values(load, f"{query} {option}")[0] == cell for cell, option in choices)
+    assert values(load, "SELECT sum(column3) FROM 'a.csv' WITH (fill = true)") == [-2]
+
+
+def test_fill_does_not_accept_one_row_that_is_too_long(load):
+    assert "found 3 cells" in load.fails("name,n\nAnn,1\nLee, Jo,2\n", "WITH (fill = true)")
+
+
+def test_rows_can_omit_a_last_column_that_is_always_empty(load):
+    start = "day;a;b;closed\n1;35;16;\n2;83;43;\n"
+    assert "found 3 cells" in load.fails(start + "3;16;\n4;15;\n")
+    assert load(start + "3;168;0\n4;155;7\n").column("b") == [16, 43, 0, 7]
+
+
+def test_the_hint_settles_a_file_that_mixes_encodings(load):
+    (load.folder / "a.csv").write_bytes(b"n,note\n1,Kai\xd5s\n" + "2,“blond”\n".encode())
+    query = "SELECT sum(n) FROM 'a.csv'"
+    option = re.search(r"mixes several.*?(WITH \(.*?\))", hint_for(load, query))[1]
+    assert values(load, f"{query} {option}") == [3]
+
+
+@pytest.mark.parametrize(("name", "columnar_rows"), [("a.tsv", 0), ("a.tsv", 10_000), ("a.jsonl", 10_000)])
+@pytest.mark.parametrize(
+    "cells",
+    ["2025-10|2026-01|2026-04", "Oct 2025|Jan 2026|Apr 2026", "Q4 2025|Q1 2026|Q2 2026", "2025Q4|2026Q1|2026Q2"],
+)
+def test_a_period_is_compared_by_its_first_day(load, monkeypatch, name, columnar_rows, cells):
+    monkeypatch.setattr(client_row_scans, "COLUMNAR_ROWS", columnar_rows)
+    cells = cells.split("|")
+    write(load, cells)
+    load.con.execute("EXPORT (FROM 'a.tsv' WITH (date_format = '')) TO 'a.jsonl'")
+    assert values(load, f"SELECT c FROM '{name}' ORDER BY c") == cells
+    for constant in ("2026-01", "2026-01-01", "Jan 2026", "Q1 2026"):
+        query = (
+            f"SELECT c = ?1, c >= ?1, c <= ?1, c IN (?1, '1999-00'), c BETWEEN '2026' AND ?1 FROM '{name}' ORDER BY n"
+        )
+        rows = load.con.execute(query, [constant]).fetchall()
+        assert rows == [(n == 1, n >= 1, n <= 1, n == 1, n == 1) for n in range(3)], constant
+    assert values(load, f"SELECT n FROM '{name}' WHERE c > '2026-01-15'") == [2]
+    assert values(load, f"SELECT n FROM '{name}' WHERE c = DATE '2026-01-01'") == [1]
+    assert values(load, f"SELECT n FROM '{name}' WHERE extract(month FROM c) = 4") == [2]
+
+
+@pytest.mark.parametrize("cells", ["2011-12|2010-11|2012-13", "Q4 2025|Q1 2026", "2026-01|2026-02|2026-02-01"])
+def test_periods_are_found_and_stored_as_they_are_written(load, cells):
+    cells = cells.split("|")
+    write(load, cells)
+    assert [values(load, f"SELECT c FROM 'a.tsv' WHERE c = '{cell}'") for cell in cells] == [[cell] for cell in cells]
+    load.con.execute("IMPORT FROM 'a.tsv' INTO t")
+    assert values(load, "SELECT c FROM t ORDER BY n") == cells
+
+
+@pytest.mark.parametrize("cells", ["12am|9am|10:30am|12pm|9pm", "9 AM|11 AM|1 PM", "Jan 5, 2026 9am|Jan 5, 2026 1pm"])
+def test_hours_without_minutes_sort_chronologically(load, cells):
+    cells = cells.split("|")
+    write(load, cells)
+    assert values(load, "SELECT c FROM 'a.tsv' ORDER BY c") == cells
+    assert values(load, f"SELECT count(*) FROM 'a.tsv' WHERE c > '{cells[0]}'") == [len(cells) - 1]

@@ -48,6 +48,10 @@ def meet(builder: Builder, operands: Sequence[Item], *, is_ordered: bool = False
         from kvql_server.sql.expressions.file_times import for_comparison
 
         operands = for_comparison(builder, operands, is_ordered=is_ordered)
+    if any(item.type.times for item in operands) and any(item.type.only is Type.TIMESTAMP for item in operands):
+        from kvql_server.sql.expressions.file_times import as_iso
+
+        operands = [as_iso(builder, item) for item in operands]  # a month such as 2026-04 needs its day
     if is_ordered and _have_other_spellings(operands):
         builder.needs_rows = True
         operands = [_as_timestamp(builder, item) if item.type.times else item for item in operands]

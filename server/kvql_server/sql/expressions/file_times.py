@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from kvql.language.names import short
 from kvql.result import Notice, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, date_texts
-from kvql.values.date_texts import DATE, TIMESTAMP, TimeForm
+from kvql.values.date_texts import DATE, MONTH, TIMESTAMP, TimeForm
 from kvql.values.sql_types import named
 from kvql.values.texts import NULL_MARKERS
 from kvql_server.catalog.records import Field
@@ -25,8 +24,6 @@ from kvql_server.sql.expressions.trees import Node, Slot
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
-
-_PERIOD: Final = re.compile("[0-9]{4}(?:-[0-9]{2})?").fullmatch
 
 
 def for_comparison(builder: Builder, operands: Sequence[Item], *, is_ordered: bool) -> list[Item]:
@@ -48,7 +45,7 @@ def _is_time(builder: Builder, item: Item, form: TimeForm, *, is_ordered: bool) 
 
 
 def _names_time(text: str, *, form: TimeForm) -> bool:
-    return bool(_PERIOD(text)) or date_texts.are_times(text, form=form)
+    return bool(date_texts.is_iso_prefix(text)) or date_texts.are_times(text, form=form)
 
 
 def _in_utc(builder: Builder, item: Item) -> Item:
@@ -81,7 +78,7 @@ def _as_day(builder: Builder, item: Item) -> Item:
 
 def as_iso(builder: Builder, item: Item) -> Item:
     """Convert a file's dates or times to ISO 8601. Return any other operand unchanged."""
-    if item.type.times is None or not item.type.has_written_times:
+    if item.type.times is None or not (item.type.has_written_times or item.type.times[0] == MONTH):
         return item
     return _as_text(own_order.applied(builder, FileTimes(item.type.times[1]).as_iso, item))
 
