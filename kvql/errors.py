@@ -180,6 +180,8 @@ class Reason:
     """Some unreviewed changes are no longer in the history. The subject is the user who made them."""
     UNTYPED_COLUMNS: Final = "untyped_columns"
     """CREATE TABLE … AS reads a file without the option ``typed``."""
+    VALUES_HIDDEN: Final = "values_hidden"
+    """A DRY RUN shows ``(hidden)`` in place of the values of a secret namespace."""
     WRITE_LOCK_BUSY: Final = "write_lock_busy"
     """In embedded mode, another thread or process still holds the write lock, and you have set no statement timeout."""
 
@@ -196,9 +198,13 @@ class SentFacts(TypedDict, total=False):
 
 
 class Facts(SentFacts, total=False):
-    """The facts of an error that code must not read from its wording. Only ``committed`` and the inherited ones are
-    sent over gRPC."""
+    """The facts of an error that code must not read from its wording. Only ``committed``, ``is_secret`` and the
+    inherited ones are sent over gRPC."""
 
+    is_secret: bool
+    """Whether the statement may contain a value of a secret namespace, so that the error must not quote its text."""
+    has_no_values: bool
+    """Whether the message and the hint are known to quote no value of a pair."""
     committed: int
     """If a batch of writes has failed partway, the revision of the last commit that it made."""
     cause: str
@@ -379,7 +385,8 @@ class Error(Exception):
             shown = Position(start.line + line - 1, column + (start.column - 1 if line == 1 else 0))
             if where is not None:
                 place = f" at {where}:{shown.line}:{shown.column}"
-            lines = _caret(self.source, self.span, shown.line, column, columns)
+            if not self.facts.get("is_secret"):
+                lines = _caret(self.source, self.span, shown.line, column, columns)
         elif where is not None:
             place = f" at {where}" if first is None else f" at {where}:{start.line}:{start.column}"
         elif self.first is not None:

@@ -101,8 +101,10 @@ class Rehearsal:
                 return False
             self._failure = outcome
             return True
-        for change, key, old, new in outcome.rows:
-            if change != "INSERT" and (self._expires or differ(old, new)):
+        rows = list(outcome.rows)
+        are_hidden = any(notice.reason == errors.Reason.VALUES_HIDDEN for notice in outcome.notices)
+        for change, key, old, new in rows:
+            if change != "INSERT" and (self._expires or are_hidden or differ(old, new)):
                 self._keys[key] = None
         return True
 

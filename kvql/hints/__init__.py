@@ -46,6 +46,8 @@ def improve(error: Error, text: str | None, namespace: str | None) -> Error:
     """Replace the hint of an error if its statement ``text`` can be translated. Return the error."""
     if not text or not can_translate(text) or error.facts.get("is_translated") or error.facts.get("has_final_hint"):
         return error
+    if error.facts.get("is_secret"):  # a translation would repeat the values
+        return error
     is_pattern = error.sqlstate == errors.NO_SUCH_KEY and ("*" in text or " -" in text)
     if is_pattern or error.sqlstate in _OF_HABITS:
         from kvql.hints.translation import hint_for

@@ -13,6 +13,9 @@ from kvql.support.records import NamedTuple
 from kvql.values import display
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 
+SECRET: Final = "secret"
+"""The option of namespaces whose values only appear when they are asked for."""
+
 
 class Option(NamedTuple):
     name: str
@@ -41,6 +44,7 @@ OPTIONS: Final = {
         Option("max_hash_bytes", "size", is_carried=True),
         Option("max_value_bytes", "size", is_carried=True, least=1, most=LARGE_VALUE_BYTES_MAX),
         Option("evict", "switch", is_carried=True),
+        Option(SECRET, "switch", is_carried=True),
         Option("max_read_lag", "duration", is_carried=False, most=60_000),
         Option("public", "switch", is_carried=False),
         Option("max_age", "duration", is_carried=True),

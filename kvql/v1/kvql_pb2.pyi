@@ -1933,12 +1933,15 @@ class NamespacesCommand(_message.Message):
     PUBLIC_FIELD_NUMBER: _builtins.int
     GATEWAY_FIELD_NUMBER: _builtins.int
     TABLES_FIELD_NUMBER: _builtins.int
+    SECRET_FIELD_NUMBER: _builtins.int
     public: _builtins.bool
     """For gateways: return only public namespaces, with the columns namespace, id, max_age (in milliseconds) and types.
     Another namespace never has the same id, not even in another store.
     """
     tables: _builtins.bool
     """SHOW TABLES."""
+    secret: _builtins.bool
+    """Return only the names of the secret namespaces."""
     @_builtins.property
     def gateway(self) -> Global___GatewayState:
         """With `public`: the state of the gateway that asks, for `kvql-server status`."""
@@ -1949,10 +1952,11 @@ class NamespacesCommand(_message.Message):
         public: _builtins.bool = ...,
         gateway: Global___GatewayState | None = ...,
         tables: _builtins.bool = ...,
+        secret: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["gateway", b"gateway"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["gateway", b"gateway", "public", b"public", "tables", b"tables"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["gateway", b"gateway", "public", b"public", "secret", b"secret", "tables", b"tables"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5417,6 +5421,7 @@ class Error(_message.Message):
     SUBJECT_FIELD_NUMBER: _builtins.int
     SUGGESTION_FIELD_NUMBER: _builtins.int
     COMMITTED_FIELD_NUMBER: _builtins.int
+    IS_SECRET_FIELD_NUMBER: _builtins.int
     sqlstate: _builtins.str
     message: _builtins.str
     hint: _builtins.str
@@ -5448,6 +5453,8 @@ class Error(_message.Message):
     """The name or statement that the hint suggests instead. May be empty."""
     committed: _builtins.int
     """For a run: the revision of the last commit that its earlier statements made, or 0."""
+    is_secret: _builtins.bool
+    """The statement may contain a value of a secret namespace, so a client should not print its text with the error."""
     def __init__(
         self,
         *,
@@ -5464,10 +5471,11 @@ class Error(_message.Message):
         subject: _builtins.str = ...,
         suggestion: _builtins.str = ...,
         committed: _builtins.int = ...,
+        is_secret: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_reason", b"_reason", "reason", b"reason"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_reason", b"_reason", "committed", b"committed", "hint", b"hint", "item", b"item", "message", b"message", "part", b"part", "reason", b"reason", "skipped", b"skipped", "span_end", b"span_end", "span_start", b"span_start", "sqlstate", b"sqlstate", "statement", b"statement", "subject", b"subject", "suggestion", b"suggestion"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_reason", b"_reason", "committed", b"committed", "hint", b"hint", "is_secret", b"is_secret", "item", b"item", "message", b"message", "part", b"part", "reason", b"reason", "skipped", b"skipped", "span_end", b"span_end", "span_start", b"span_start", "sqlstate", b"sqlstate", "statement", b"statement", "subject", b"subject", "suggestion", b"suggestion"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__reason: _TypeAlias = _typing.Literal["reason"]  # noqa: Y015
     _WhichOneofArgType__reason: _TypeAlias = _typing.Literal["_reason", b"_reason"]  # noqa: Y015

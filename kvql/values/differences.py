@@ -18,6 +18,8 @@ from kvql.values.literals import display
 COLUMNS: Final = ("change", "namespace", "key", "path", "old_value", "new_value")
 ABSENT: Final = object()
 """Stands for the value of a pair, member or item that does not exist."""
+HIDDEN: Final = "(hidden)"
+"""What is displayed in place of a value of a secret namespace. Never store or compare it as data."""
 _INTEGERS: Final = range(-(2**63), 2**63)
 
 Path: TypeAlias = tuple[str | int, ...]
@@ -35,6 +37,12 @@ class Difference(NamedTuple):
         if self.old is ABSENT:
             return "INSERT"
         return "DELETE" if self.new is ABSENT else "UPDATE"
+
+    def hidden(self) -> Difference:
+        """Return the difference as a secret namespace displays it."""
+        return self._replace(
+            old=self.old if self.old is ABSENT else HIDDEN, new=self.new if self.new is ABSENT else HIDDEN
+        )
 
     def row(self, namespace: str, key: str) -> tuple[Any, ...]:
         """Return the row of SHOW DIFF, whose names are ``COLUMNS``."""

@@ -23,6 +23,7 @@ from kvql import errors
 from kvql.errors import Error, Reason
 from kvql.language.full_names import is_temporary, schema_of
 from kvql.language.names import is_data_file, likely_meant, nearest, short, sql_name, sql_table
+from kvql.language.namespace_options import SECRET
 from kvql.protocol import phrases
 from kvql.support.recent import Recent
 from kvql.support.records import NamedTuple
@@ -371,6 +372,8 @@ class Access:
         transaction.names.horizons[name] = rights.horizon
         if record.constrained and right > READ:
             transaction.writing.constrain(name)
+        if SECRET in record.options:
+            transaction.names.secrets.setdefault(name, {})
         if record.has_collections:
             transaction.names.with_collections.add(name)
         if record.has_collections and right > READ:
@@ -623,6 +626,8 @@ class Access:
                 transaction.names.horizons[name] = rights.horizon
                 if record.constrained and right > READ:
                     transaction.writing.constrain(name)
+                if SECRET in record.options:
+                    transaction.names.secrets.setdefault(name, {})
                 if record.has_collections:
                     transaction.names.with_collections.add(name)
                 if record.has_collections and right > READ:

@@ -27,6 +27,7 @@ from msgspec.structs import replace
 
 from kvql.language.full_names import is_temporary
 from kvql.language.names import QUEUE_COLUMNS, RESERVED
+from kvql.language.namespace_options import SECRET
 from kvql.support.recent import Recent
 from kvql.support.records import NamedTuple
 from kvql.values import Json
@@ -427,6 +428,10 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     @cached_property
     def fields_by_name(self) -> dict[str, Field]:
         return {field.name: field for field in self.fields}
+
+    @property
+    def is_secret(self) -> bool:
+        return SECRET in self.options
 
     @property
     def is_queue(self) -> bool:

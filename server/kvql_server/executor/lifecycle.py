@@ -55,10 +55,16 @@ async def attempt(scope: Scope) -> Result:
             return recovered
         if transaction.names.with_collections and result.columns:
             on_demand.collection_summaries.show(scope.call, result, transaction.names.with_collections)
+        if transaction.names.secrets:
+            on_demand.secrets.censor_result(transaction, scope.call, result)
         await scope.lock()
         await scope.commit(result)
         unsent = None
         return result
+    except Error as e:
+        if transaction.names.secrets:
+            on_demand.secrets.censor_error(transaction, scope.call, e)
+        raise
     finally:
         if type(unsent) is Pages:  # they hold the snapshot
             unsent.close()

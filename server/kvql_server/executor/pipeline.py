@@ -144,6 +144,8 @@ class Pipeline:
         """
         lane = call.lane
         if lane.peer is not None:
+            if call.work.secrets:
+                on_demand.secrets.log_reads(call)
             is_routine = isinstance(outcome, Result) and kind in _AUDITED_ONLY_IF_DENIED
             if not is_routine or cleared or lane.audited:
                 on_demand.statement_audit.record(call, outcome, cleared)
@@ -172,6 +174,8 @@ class Pipeline:
         self, call: Call, kind: str, begun_s: float, fingerprint: bytes | None, error: Error | None
     ) -> None:
         """Finish a query whose rows were computed while the client read them. Its user may have lost a privilege."""
+        if call.work.secrets:
+            on_demand.secrets.log_reads(call)
         if error is not None and call.lane.peer is not None:
             on_demand.statement_audit.record_denial(call, error)
         if kind != "watch":

@@ -37,6 +37,8 @@ class Pages:
         self._checked_s = time.monotonic()
         self.on_error: Callable[[Error], Error] | None = None
         """A function that is called if a row fails. It gets the error, and adds the position in the statement."""
+        self.censor: Callable[[Error], None] | None = None
+        """A function that removes the values of secret namespaces from the error of a row."""
         self.on_close: Callable[[Error | None], None] | None = None
         """A function that is called at the end, with the error of the row that has failed, if there is one."""
         self._error: Error | None = None
@@ -70,6 +72,8 @@ class Pages:
                 self.at_end = None
         except (Error, MemoryError) as raised:
             error = raised if isinstance(raised, Error) else memory_error(raised)
+            if self.censor is not None:
+                self.censor(error)
             self._error = errors.error(error.sqlstate, error.message)  # a copy: its traceback refers to this object
             try:
                 raise error if self.on_error is None else self.on_error(error) from None

@@ -115,6 +115,8 @@ class Work:
     the statement succeeds or fails."""
     clock_notice: Notice | None = None
     """Set if that statement reads by a time that commit times don't reflect. Any of its parts may find this out."""
+    secrets: dict[str, dict[str, None]] | None = None
+    """If that statement has used secret namespaces, ``Names.secrets`` of its transaction, for the audit log."""
     fingerprint: bytes | None = None
     """The fingerprint of ``request`` in the plan cache, once it has been computed."""
     binding: Binding | None = None

@@ -12,6 +12,7 @@ from kvql.errors import Reason
 from kvql.result import Notice, Result, ResultColumn, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql_server.catalog.auth import rights_on
 from kvql_server.catalog.records import PUBLIC
 from kvql_server.engines.base import DamagedLayer, Page
 from kvql_server.request.context import Call
@@ -94,6 +95,8 @@ async def show(transaction: Transaction, call: Call) -> Result:
     async def pages() -> AsyncIterator[Rows]:
         left, stream = command.limit if command.HasField("limit") else None, pairs()
         while left != 0 and (page := await anext(stream, None)) is not None:
+            if transaction.names.secrets and shows_values:
+                transaction.names.note_secret_reads(namespace, page.keys[:left])
             if digest is not None and shows_values:
                 digest.add_keys(storage, keys.returned_fields(call), page.keys[:left])
             if rows := (list(zip(page.keys, strict=True)) if columns is KEY else keys.rows_of(call, page))[:left]:
@@ -115,9 +118,19 @@ async def show_namespaces(transaction: Transaction, call: Call) -> Result:
             from kvql_server.statements.admin import describing
 
             return await describing.show_tables(transaction, call)
+        if call.request.namespaces.secret:
+            return await _secret(transaction, call)
         if call.request.namespaces.public:
             return await _public(transaction, call)
         return await _namespaces(transaction, call)
+
+
+async def _secret(transaction: Transaction, call: Call) -> Result:
+    """List the secret namespaces that the user may read, for clients that must hide their values."""
+    subject = await call.access.subject(transaction, call.principal)
+    found = await call.access.catalog.namespaces(transaction)
+    rows = [(name,) for name, record in found if record.is_secret and rights_on(subject, record).right]
+    return Result((ResultColumn("namespace", Type.TEXT),), rows, len(rows))
 
 
 async def _public(transaction: Transaction, call: Call) -> Result:

@@ -55,6 +55,8 @@ async def get(transaction: Transaction, call: Call) -> Result:
     if call.request.get.each:
         return await _get_each(transaction, call, call.request.get.keys)
     namespace, _, keys = await _opened(transaction, call, call.request.get.keys)
+    if transaction.names.secrets:
+        transaction.names.note_secret_reads(namespace, keys)
     if transaction.digest is not None:
         transaction.digest.add_keys(transaction.storage(namespace), returned_fields(call), keys)
     marks = call.marks(transaction, namespace)
@@ -128,6 +130,8 @@ async def _get_each(transaction: Transaction, call: Call, keys: Sequence[str]) -
     keys = padded(record, keys)
     if not keys:
         check_keys(transaction, namespace, record, keys)
+    if transaction.names.secrets:
+        transaction.names.note_secret_reads(namespace, keys)
     if transaction.digest is not None:
         transaction.digest.add_keys(transaction.storage(namespace), VALUE, keys)
     rule: KeyRule | None = None
@@ -184,6 +188,8 @@ async def delete(transaction: Transaction, call: Call) -> Result:
     """Carry out ``DELETE k, …``: delete the pairs and return them. Every key must exist when it is deleted, so it is an
     error to name a key twice."""
     namespace, _, keys = await _opened(transaction, call, call.request.delete.keys, writes=True)
+    if transaction.names.secrets:
+        transaction.names.note_secret_reads(namespace, keys)
     if transaction.digest is not None:
         transaction.digest.add_keys(transaction.storage(namespace), returned_fields(call), keys)
     # an ordinary commit holds the old values anyway, and a block cannot renew a snapshot that a result reads

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from itertools import islice
+from typing import Final
 
 from kvql_server.model.history_horizon import Horizon
 from kvql_server.model.permitted_key_ranges import Range, Reach, denied
+
+SECRET_READS_MAX: Final = 1_000
+"""The number of keys that the audit log names for one statement and namespace."""
 
 
 class Names:
     """Translates between the name of a namespace and its *storage*, under which the engine keeps its pairs."""
 
-    __slots__ = ("horizons", "opened", "reaches", "storages", "with_collections")
+    __slots__ = ("horizons", "opened", "reaches", "secrets", "storages", "with_collections")
 
     def __init__(self) -> None:
         self.storages: dict[str, str] = {}
@@ -26,6 +31,9 @@ class Names:
         """How far back the user may read the history of each opened namespace. None means without limit."""
         self.with_collections: set[str] = set()
         """The opened namespaces that can have heads, which a result must not show as they are."""
+        self.secrets: dict[str, dict[str, None]] = {}
+        """The secret namespaces that the transaction has opened, each with the keys whose values were read, and which
+        the audit log doesn't have yet (``executor.secrets``)."""
 
     def open(self, namespace: str, storage: str, reach: Reach | None) -> None:
         self.opened[namespace] = reach
@@ -37,6 +45,12 @@ class Names:
             self.reaches[storage] = reach
         elif self.reaches:
             self.reaches.pop(storage, None)
+
+    def note_secret_reads(self, namespace: str, keys: Iterable[str]) -> None:
+        """Record that a statement reads the values of some keys, if their namespace is secret."""
+        read = self.secrets.get(namespace)
+        if read is not None:
+            read.update(dict.fromkeys(islice(keys, max(0, SECRET_READS_MAX - len(read)))))
 
     def forget(self, namespace: str) -> None:
         """Stop using the earlier name of a renamed namespace."""

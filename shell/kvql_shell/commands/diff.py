@@ -13,9 +13,10 @@ from kvql import ast, errors
 from kvql.client import Client
 from kvql.errors import Error, Reason
 from kvql.files.description import Description
+from kvql.language.namespace_options import SECRET
 from kvql.result import Notice
 from kvql.values import parse_past
-from kvql.values.differences import differ
+from kvql.values.differences import HIDDEN, differ
 from kvql_shell.display.output import Output
 from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
@@ -37,7 +38,8 @@ def show(client: Client, output: Output, argument: str) -> None:
     with Interrupt(client.cancel) as interrupt, client.sibling() as history, client.sibling() as pairs:
         name, then = _read(argument, client.namespace, pairs)
         namespace = ast.Name(name)
-        pair = Description.of_namespace(pairs, namespace).pair
+        description = Description.of_namespace(pairs, namespace)
+        pair = description.pair
         missing = _missing(pairs, namespace, pair, then)
         if missing is not None:
             output.notice(Notice(missing.message, f"{missing.hint}, so everything in it is new"))
@@ -46,7 +48,13 @@ def show(client: Client, output: Output, argument: str) -> None:
                 history, pairs, namespace, pair, then, existed=missing is None, by_member=output.form is Format.TABLE
             )
         )
+        if SECRET in description.options:
+            rows = (_hidden(*row) for row in rows)
         output.results.show(output, _COLUMNS, rows, "{rows}", may_stop=False, naming=naming_in(client, name))
+
+
+def _hidden(change: str, key: str, old: Any, new: Any) -> Row:
+    return change, key, None if old is None else HIDDEN, None if new is None else HIDDEN
 
 
 def _read(argument: str, namespace: str, client: Client) -> tuple[str, datetime]:

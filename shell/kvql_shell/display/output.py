@@ -8,6 +8,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TextIO, cast
 
 from kvql import ast, errors
@@ -218,13 +219,15 @@ class Output:
         self.has_told_formulas = True
         self.notice(formulas.notice())
 
-    def events(self, result: Result, interrupted: Callable[[], object], naming: Naming | None = None) -> None:
-        """Write the events of a WATCH as they arrive.
+    def events(
+        self, result: Result, interrupted: Callable[[], object], naming: Naming | None = None, *, hides: bool = False
+    ) -> None:
+        """Write the events of a WATCH as they arrive. ``hides`` is for a secret namespace.
 
         If the watch is cancelled, raise its error. But if ``interrupted`` returns true, the user has ended the watch,
         and this is no error.
         """
-        from kvql_shell.render.watch_events import Live
+        from kvql_shell.render.watch_events import Live, without_values
 
         assert result.columns is not None
         columns = None
@@ -238,7 +241,7 @@ class Output:
         names = [column.name for column in result.columns]
         live = Live(self.form, names, self.stream(), self.style, columns, row_columns)
         try:
-            live.write(pages(result.rows))
+            live.write(map(partial(without_values, names), pages(result.rows)) if hides else pages(result.rows))
         except Error as e:
             if e.sqlstate != errors.CANCELLED or not interrupted():
                 raise

@@ -1,4 +1,4 @@
-"""The history of the prompt, without passwords.
+"""The history of the prompt, without passwords and the values of secret namespaces.
 
 The file has the format of prompt_toolkit and mode 0600. Passwords are also removed from the entries in memory, so that
 neither the arrow keys nor a suggestion shows one.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -34,6 +34,8 @@ def history_path() -> Path | None:
 
 class History(FileHistory):
     def __init__(self, path: Path) -> None:
+        self.censor: Callable[[str], str] = str
+        """Returns an entry as the file may have it. The arrow keys still find the original."""
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         # only the user may read the file: set its mode before the first line is written, even if the file exists
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
@@ -55,4 +57,4 @@ class History(FileHistory):
     def store_string(self, string: str) -> None:
         # a full disk or a removed folder must not end the shell; the entry is still kept in memory
         with suppress(OSError):
-            super().store_string(string)
+            super().store_string(self.censor(string))

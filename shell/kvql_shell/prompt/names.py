@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import ast
 from kvql.errors import Error
 from kvql.language.names import RESERVED, VALUE, part
+from kvql_shell import secrets
 from kvql_shell.prompt.fields import Field, fields, inner_fields
 from kvql_shell.prompt.joins import Link, links_in
 
@@ -67,11 +68,27 @@ class ServerNames:
         self._newest_keys = ("", "")
         """The namespace and the prefix for which keys were last requested."""
         self._kinds: set[type] = set()
+        self._secret: list[str] | None = None
+        """The last known secret namespaces."""
+        self._made_secret: set[str] = set()
+        """Those that the user has declared, which the other connection doesn't see before they are committed."""
         self._thread: ThreadPoolExecutor | None = None
 
     def namespaces(self) -> list[str]:
         """Return the namespaces and views that the user may read."""
         return _first_column(self._tables())
+
+    def censored(self, entry: str) -> str:
+        """Return an entry of the prompt without its values, if it may be about a secret namespace."""
+        self._made_secret.update(secrets.made_secret(entry))
+        hidden = secrets.without_values(entry)
+        if hidden == entry:
+            return entry
+        answer = self._get(("", "secret"), secrets.LISTING, lambda rows: [_first_column(rows)], _FIRST_WAIT_S)
+        self._secret = answer[0] if answer else self._secret
+        if self._secret is None:  # if in doubt, hide them
+            return hidden
+        return hidden if secrets.may_concern(entry, self._namespace(), {*self._secret, *self._made_secret}) else entry
 
     def kind(self, name: str) -> str:
         """Return ``table``, ``view`` or ``namespace``."""
@@ -150,7 +167,11 @@ class ServerNames:
             self._thread.shutdown(wait=False)
 
     def _get(
-        self, what: tuple[str, str], statement: ast.Statement, read: Callable[[Any], list[Any]] = _first_column
+        self,
+        what: tuple[str, str],
+        statement: ast.Statement,
+        read: Callable[[Any], list[Any]] = _first_column,
+        patience_s: float = WAIT_S,
     ) -> list[Any]:
         now = time.monotonic()
         with self._lock:
@@ -163,7 +184,7 @@ class ServerNames:
                 if self._thread is None:
                     self._thread = ThreadPoolExecutor(1, "kvql-names")
                 asked = self._asked[what] = self._thread.submit(self._ask, what, statement, read)
-            wait_s = WAIT_S if type(statement) in self._kinds else _FIRST_WAIT_S
+            wait_s = patience_s if type(statement) in self._kinds else _FIRST_WAIT_S
             self._kinds.add(type(statement))
         try:
             return asked.result(wait_s)

@@ -51,7 +51,10 @@ def loop(shell: Shell) -> int:
     session = shell.session
     names = ServerNames(lambda: session.client.sibling(), lambda: session.client.namespace)
     names.file = None if session.file is None else session.file.store
-    prompt = make_prompt(shell, names, _history(shell.output))
+    history = _history(shell.output)
+    if isinstance(history, History):
+        history.censor = names.censored
+    prompt = make_prompt(shell, names, history)
     drafts: list[str] = []
     shell.ask = lambda question: ask(question, prompt)
     shell.edit = drafts.append

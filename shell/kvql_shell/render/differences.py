@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 
 from kvql.language.names import resembles_summary
 from kvql.values import Json
-from kvql.values.differences import ABSENT, differences, path_text
+from kvql.values.differences import ABSENT, HIDDEN, differences, path_text
 from kvql_shell.render import Row
 from kvql_shell.render.brief import UNLIMITED, brief, on_one_line
 from kvql_shell.render.fit import CUT, clip
@@ -70,6 +70,8 @@ class Change:
         found = differences(ABSENT if old is None else old, new)
         self.differences = [_written(path_text(one.path), one.old, one.new) for one in found]
         self._otherwise = _OF_COLLECTION if is_summary(old) else _SAME
+        if type(new) is str and new == HIDDEN and (old is None or not self.differences):  # they may differ
+            self.differences = [Difference("", None if old is None else HIDDEN, HIDDEN)]
 
     @classmethod
     def whole(cls, old: Any, new: Any) -> Change:

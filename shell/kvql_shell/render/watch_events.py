@@ -17,6 +17,7 @@ from kvql.files.writers.script import pair
 from kvql.language.names import MEMBER, resembles_summary
 from kvql.printer import unparse
 from kvql.values import Json
+from kvql.values.differences import HIDDEN
 from kvql.values.times import EPOCH
 from kvql_shell.render import PEOPLE, Format, Row, Style, Write, begin_delimited, markdown, plural, raw, vertical
 from kvql_shell.render.brief import UNLIMITED, brief
@@ -148,6 +149,17 @@ class Live:
             return layout.lines(shown, names.index("changes"), changes)
 
         return lambda page: out("".join(map(line, page)))
+
+
+def without_values(columns: Sequence[str], page: Page) -> Page:
+    """Return the events of a secret namespace as a table displays them."""
+    are_values = [name in ("old_value", "value", MEMBER, "score") for name in columns]
+    return [
+        tuple(
+            [HIDDEN if is_value and item is not None else item for item, is_value in zip(row, are_values, strict=True)]
+        )
+        for row in page
+    ]
 
 
 def _time_to_live(expires_at: datetime | None) -> str:

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
@@ -25,7 +25,7 @@ from kvql_shell.display.output import Output
 from kvql_shell.display.progress import Progress
 from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
-from kvql_shell.render import Format, plural
+from kvql_shell.render import PEOPLE, Format, plural
 from kvql_shell.render.terminal_text import cell, is_dumb, safe
 
 if TYPE_CHECKING:
@@ -345,12 +345,31 @@ class Runner(runner.Runner):
     def answer(self, statement: ast.Statement | None, result: Result) -> None:
         if isinstance(statement, ast.Watch):
             self.progress.clear()
-            self.output.events(result, lambda: self.interrupt.count, self._naming(statement))
+            hides = self.output.form in (*PEOPLE, Format.MARKDOWN) and self._is_secret(statement.namespace)
+            self.output.events(result, lambda: self.interrupt.count, self._naming(statement), hides=hides)
         elif result.columns is not None or result.notices or self.output.messages:
             self.progress.clear()
             outside = self.client.transaction_state == "none"
             self.output.result(statement, result, self._watched, may_stop=outside, naming=self._naming(statement))
             self._fail_in_doubt()
+
+    def _is_secret(self, namespace: ast.Name | None) -> bool:
+        from kvql_shell import secrets
+
+        name = self.client.namespace if namespace is None else namespace.text
+        # a search path may complete the name
+        return any(name in (one, one.rpartition(".")[2]) for one in secrets.namespaces(self.client))
+
+    def _censor_syntax_error(self, error: Error, source: str) -> None:
+        """Keep a statement that the server has never seen out of its error, if it may have secret values."""
+        from kvql.values.differences import HIDDEN
+        from kvql_shell import secrets
+
+        with suppress(Error):  # the syntax error matters more than a broken connection
+            if secrets.may_concern(source, self.client.namespace, secrets.namespaces(self.client)):
+                error.message = f"syntax error at or near {HIDDEN}"
+                error.hint = "the statement is not shown, because it may contain secret values"
+                error.about(is_secret=True, suggestion=None)
 
     def _naming(self, statement: ast.Statement | None) -> Naming | None:
         if self.ask is None:
@@ -370,7 +389,10 @@ class Runner(runner.Runner):
         outcome.code = outcome.code or exits.code(error)
         outcome.ended |= exits.code(error) == exits.CONNECTION
         self.progress.clear()
-        error.hint = self._hint(error, source)
+        if error.sqlstate == errors.SYNTAX and self.ask is None and isinstance(source, str):
+            self._censor_syntax_error(error, source)  # at a prompt, the statement is on the screen anyway
+        if not error.facts.get("is_secret"):
+            error.hint = self._hint(error, source)
         if (habits := self._typed_habits) is not None and not self.interrupt.count:
             habits.note_error(self.client, error, source)
         if text.name is None and outcome.mistake is None and error.span is not None:

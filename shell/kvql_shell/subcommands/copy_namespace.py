@@ -12,7 +12,9 @@ from kvql.client import Client, connect
 from kvql.files.definitions import comparison, renaming
 from kvql.files.definitions.model import Definition
 from kvql.files.host import namespaces
-from kvql.language.names import listed
+from kvql.language.names import listed, sql_table
+from kvql.language.namespace_options import SECRET
+from kvql.values.differences import HIDDEN
 from kvql_shell import config
 from kvql_shell.arguments import Arguments
 from kvql_shell.display.output import Output
@@ -51,6 +53,7 @@ class NamespaceCopy:
         exists = target.foreign is not None or not names[1] or names[1] in namespaces(target)
         self._is_new = not exists
         self._had_pairs = exists and has_pairs(target)
+        self._is_target_secret = exists and SECRET in copy_definition.described(target).options
         self._copy: Copy | None = None
         self._since = 0
         self.previewed = Pass(0, 0, 0, 0, Counter())
@@ -63,6 +66,8 @@ class NamespaceCopy:
     def check(self, hint: str) -> None:
         """Refuse a target that has pairs, unless they may be replaced. ``hint`` says where the source has pairs."""
         self._use()
+        if SECRET in self._definition.options and not (self._is_new or self._is_target_secret):
+            self._refuse_plain_target()
         if not self._had_pairs:
             return
         source, target = self._names
@@ -77,6 +82,13 @@ class NamespaceCopy:
                 f"{what} is empty, so nothing was changed{hint}\n"
                 f"to delete all {self.noun}s of {self._kind} {target} in the target, add --allow-empty"
             )
+
+    def _refuse_plain_target(self) -> None:
+        source, target = self._names
+        message = f"source {self._kind} {source} is secret, but the target is not, so nothing was changed"
+        if self._target.foreign is None:
+            message += f"\nto make the target secret, run: ALTER NAMESPACE {sql_table(target)} SET (secret = TRUE)"
+        raise Misuse(message)
 
     def create(self) -> None:
         """Create the namespace in the target. A strict copy does this in each attempt of its transaction."""
@@ -115,7 +127,8 @@ class NamespaceCopy:
             copy = self._copy_to(target, None)
             for key, pair, found in copy.preview(opened.enter_context(copy.planned())):
                 rows = [one.row(self._names[1], key) for one in found]
-                yield from rows
+                is_collection = pair is not None and bool(pair.collection)
+                yield from self._displayed(rows, is_collection=is_collection)
                 if pair is None:
                     deleted += 1
                 elif rows or pair.original is not None:
@@ -123,6 +136,23 @@ class NamespaceCopy:
                 else:
                     self.reordered += 1
         self.previewed = copy.outcome(written, deleted)
+
+    def _displayed(self, rows: list[Row], *, is_collection: bool) -> Iterator[Row]:
+        """Hide the values in the rows of a pair if either side is secret. The members of a set are in the paths."""
+        if not (self._is_target_secret or SECRET in self._definition.options):
+            yield from rows
+            return
+        for change, namespace, key, path, *values in rows:
+            if path == "key.expires_at":
+                yield change, namespace, key, path, *values
+            else:
+                yield (
+                    change,
+                    namespace,
+                    key,
+                    None if is_collection else path,
+                    *[None if one is None else HIDDEN for one in values],
+                )
 
     def preview_definition(self, output: Output) -> bool:
         """Name the parts of the definition that the target lacks, and return whether it has all."""

@@ -100,7 +100,10 @@ class TransactionCommit:
             outcome = await commit.in_pages(permit, call.work)
         if isinstance(outcome, Duplicate):
             call.work.saw(call.engine.indexes.pairs.revision)  # the error shows the newest state
-            raise duplicate_error(outcome, transaction.names.reaches.get(outcome.namespace))
+            error = duplicate_error(outcome, transaction.names.reaches.get(outcome.namespace))
+            if transaction.name(outcome.namespace) in transaction.names.secrets:
+                error.hint = None  # it has the values
+            raise error
         return outcome
 
     def close(self, outcome: CommitOutcome | None) -> None:

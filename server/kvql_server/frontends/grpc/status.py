@@ -70,6 +70,7 @@ def status_of(error: Error) -> Status:
         reason=error.facts.get("reason"),
         subject=_if_short(error.facts.get("subject")),
         suggestion=_if_short(error.facts.get("suggestion")),
+        is_secret=error.facts.get("is_secret", False),
     )
     status = status_pb2.Status(code=code.value[0], message=message)
     for detail in (error_details_pb2.ErrorInfo(reason=error.sqlstate, domain="kvql"), encode_error(small)):

@@ -82,6 +82,8 @@ class Session(LaneSession):
         super().__init__(connection.server.backend, principal, connection.peer)
         self.connection: Connection = connection
         self.cipher = connection.cipher
+        self._has_used_secrets = False
+        """Whether the text of the last statement may contain a value of a secret namespace."""
         self.socket_address = connection.socket_address
         self.transaction_id = 0
         """The result of ``txid_current``, or 0 before its first call in the transaction."""
@@ -139,7 +141,8 @@ class Session(LaneSession):
             state = "active" if self.busy else "idle"
         shown = ""
         if self.last is not None:  # other statements may contain passwords
-            shown = self.last.own_text[:_SHOWN_MAX] if self.last.is_planned else self.last.tag.removesuffix(" {}")
+            is_shown = self.last.is_planned and not (self._has_used_secrets or any(one.secrets for one in self.works))
+            shown = self.last.own_text[:_SHOWN_MAX] if is_shown else self.last.tag.removesuffix(" {}")
         return Activity(state, shown, self.connection.active_s, self.settings.values["application_name"])
 
     def cancel(self) -> None:
@@ -315,6 +318,7 @@ class Session(LaneSession):
         try:
             return await text_statements.carry_out(self.executor, one, lane or self.lane, self.principal, work, steps)
         finally:
+            self._has_used_secrets = bool(work.secrets)
             self.locks.end_statement()
 
     def keep(self, name: str, statement: Prepared | None) -> None:

@@ -87,7 +87,10 @@ async def _copy(pairs: Pairs, key: str, namespace: str, new: str, *, over: bool)
     entry = await pairs.get(key)
     kept = pairs.columns
     collection = None if entry is None else await pairs.collection_of(key, entry)
+    is_secret = await pairs.is_secret()
     with pairs.using(namespace):
+        if is_secret and not await pairs.is_secret():
+            raise Refusal("ERR the source database is secret, but the destination is not")
         if entry is None or (not over and await pairs.get(new) is not None):
             return 0
         pairs.note_read(OWN_KEYS)

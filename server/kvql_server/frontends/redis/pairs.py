@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.language.namespace_options import SECRET
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import READ, WRITE
 from kvql_server.catalog.records import NAMESPACE, Field, Namespace
@@ -111,6 +112,8 @@ class Pairs:
         self._record: Namespace | None = None
         self.shows_writes = True
         """Whether the reply to a write can influence later commands. In MULTI it can't."""
+        self.running: tuple[str, Sequence[bytes]] = ("", ())
+        """The name and the arguments of the running command."""
         self.returned_fields: str | None = None
         """The fields under which the read digest records the reads of the running command, if it records them."""
         self.known_now = 0
@@ -174,12 +177,17 @@ class Pairs:
         if (digest := self.transaction.digest) is not None:
             is_shown = self.shows_writes or command.kind != "write"
             self.returned_fields = read_fields.fields_of(command.name, arguments, digest) if is_shown else None
+        self.running = command.name, arguments
         reply: Awaitable[Any] = command.function(self, *arguments)
         return reply
 
     def note_read(self, word: str) -> None:
         """Record for an undo what a write depends on, where the name of its command does not show this."""
         self.transaction.writes.record(read_line(self.namespace, word))
+
+    def _audit(self, keys: Iterable[str]) -> None:
+        if read_fields.shows_values(*self.running):
+            self.transaction.names.note_secret_reads(self.namespace, keys)
 
     def _note_returned(self, keys: Iterable[str] | None, start: str = "", end: str | None = None) -> None:
         """Add keys to the read digest, or else a range."""
@@ -234,6 +242,8 @@ class Pairs:
         [key] = padded(self._record, (key,))
         if self.transaction.names.reaches:
             self.transaction.names.check_lookup(self.namespace, [key])
+        if self._record is not None and SECRET in self._record.options:
+            self._audit([key])
         if self.returned_fields is not None:
             self._note_returned([key])
         return await self.transaction.get(self.namespace, key)
@@ -254,6 +264,8 @@ class Pairs:
         keys = padded(self._record, keys)
         if self.transaction.names.reaches:
             self.transaction.names.check_lookup(self.namespace, keys)
+        if self._record is not None and SECRET in self._record.options:
+            self._audit(keys)
         if self.returned_fields is not None:
             self._note_returned(keys)
         if len(keys) <= FEW_KEYS:
@@ -284,6 +296,9 @@ class Pairs:
         await self.readable()
         return validation.USUAL_LIMIT.size if self._record is None else value_limit(self.call, self._record).size
 
+    async def is_secret(self) -> bool:
+        return await self.readable() and self._record is not None and self._record.is_secret
+
     async def readable(self) -> bool:
         """Return whether the namespace exists, and the user may read it."""
         if self._is_readable is None:
@@ -299,6 +314,8 @@ class Pairs:
         name = key_of(key)
         record, entry = await find(self.transaction, self.call, self.namespace, name, writes=writes)
         self._record = record
+        if self._record is not None and SECRET in self._record.options:
+            self._audit([name])
         if self.returned_fields is not None:
             self._note_returned([name])
         self._is_readable = None if writes else record is not None  # a write may create the namespace

@@ -22,6 +22,13 @@ _OF_FIELDS: Final = frozenset({"HMGET", "HDEL"})
 _FIELDS_MAX: Final = 32
 
 
+def shows_values(command: str, arguments: Sequence[bytes]) -> bool:
+    """Return whether the reply of a command can depend on a stored value."""
+    if command == "SET":
+        return b"GET" in map(bytes.upper, arguments[2:])
+    return not (command in _BLIND or command in _OF_EXISTENCE or command in _OF_EXPIRY)
+
+
 def fields_of(command: str, arguments: Sequence[bytes], digest: ReadDigest) -> str | None:
     """Return the fields for a command's reads, or None if its reply shows nothing that it reads."""
     if command in _BLIND:

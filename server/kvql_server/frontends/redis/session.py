@@ -90,6 +90,7 @@ async def _replies(pairs: Pairs, steps: Sequence[Step]) -> list[Any]:
     for command, arguments in steps:
         try:
             pairs.session.verdicts.authorize(pairs.namespace, command.name, command.kind, arguments)
+            pairs.running = command.name, arguments
             reply = await command.function(pairs, *arguments)
         except (Error, Refusal) as e:
             if isinstance(e, Error) and e.sqlstate == PERMISSION_DENIED:

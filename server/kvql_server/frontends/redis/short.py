@@ -162,7 +162,7 @@ class ShortCommands:
         try:
             with closing(Transaction(call.engine, session.user, tracked=False)) as transaction:
                 record = await call.access.find(transaction, call.principal, namespace)
-                if record is None or record.query is not None:
+                if record is None or record.query is not None or record.is_secret:
                     return
                 self._pairs = _ShortPairs(transaction, call, session, record)
                 if session.executor.peers is not None:

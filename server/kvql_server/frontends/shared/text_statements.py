@@ -262,8 +262,8 @@ async def carry_out(
 
 
 def located(error: Error, one: TextStatement) -> Error:
-    """Add to an error of the executor its position in the text."""
-    if error.span is None and one.statement is not None:
+    """Add to an error of the executor its position in the text, unless clients would then print a secret value."""
+    if error.span is None and one.statement is not None and not error.facts.get("is_secret"):
         from kvql.compiler.error_positions import span_of
 
         span = span_of(one.statement, error.item, error.part, dialect=dialect_of(one.request))

@@ -20,6 +20,7 @@ from kvql_server.catalog.records import ERASED_VERSIONS
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request.context import Call
+from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.decoding import alternatives, nodes_with
 from kvql_server.transaction import Transaction
@@ -84,7 +85,7 @@ def not_excluded(call: Call, namespace: str, keys: list[str], condition: pb.Expr
 
 
 def _conditions_on_key(condition: pb.Expression) -> Iterator[pb.Expression]:
-    for part in alternatives(condition, pb.OP_AND) if condition.steps else ():
+    for part in alternatives(condition, pb.OP_AND) if count_steps(condition) else ():
         if all([name.lower() for name in node.parts] == [KEY] for node in nodes_with(part, (pb.OP_COLUMN,))):
             yield part
 

@@ -70,6 +70,8 @@ async def read(
 ) -> as_of.AsOf:
     """Return a reader for a former table at the time of the clause. Close the reader after use."""
     try:
+        if table.record.is_secret:
+            transaction.names.secrets.setdefault(table.private_name, {})
         return await as_of.as_of(transaction, call, table.private_name, table.record, clause, base)
     except Error as e:
         if e.sqlstate == errors.COMPACTED:  # the usual hint would alter the present table

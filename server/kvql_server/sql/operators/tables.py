@@ -61,6 +61,8 @@ class Table:
         """Set if a query reads a namespace that evicts."""
         self.returned: Returned | None = None
         """Set if the client gets what the statement reads here, so that a read digest must record it."""
+        self.is_audited = False
+        """Whether the statement reads the values of a secret namespace here, so that the audit log needs their keys."""
         self.lent: Input | None = None
         """Rows of the client that are read in place of the pairs."""
         self.file_types: dict[tuple[str, ...], OperandType] = {}
@@ -103,7 +105,7 @@ class Table:
     @property
     def can_push(self) -> bool:
         """Whether the engine can filter and group the pairs."""
-        if self.has_large_hashes:  # only the code for single rows notices them
+        if self.has_large_hashes or self.record.is_secret:  # only the code for single rows notices them
             return False
         return self.is_current and self._transaction.reading.can_push(self.namespace)
 
@@ -119,6 +121,8 @@ class Table:
     ) -> AsyncIterator[Page]:
         """``may_stop`` says that only the first pairs may be needed, and that each comes from another machine."""
         pages = self._read(path, order, lookup, pushed, rows, may_stop=may_stop)
+        if self.is_audited:
+            pages = self._audited(pages)
         if self.returned is None or (digest := self._transaction.digest) is None:
             return pages
         if path.keys is not None:
@@ -130,6 +134,15 @@ class Table:
         elif digest.add_scan(self.returned, path.start, path.end, is_indexed=lookup is not None):
             return self._with_keys_noted(pages)
         return pages
+
+    async def _audited(self, pages: AsyncIterator[Page]) -> AsyncIterator[Page]:
+        async for page in pages:
+            self.audit(page.keys)
+            yield page
+
+    def audit(self, keys: Iterable[str]) -> None:
+        if self.is_audited:
+            self._transaction.names.note_secret_reads(self.namespace, keys)
 
     def note_keys(self, keys: Iterable[str], *, is_written: bool = False) -> None:
         """Add looked-up keys to the read digest, if the transaction has one."""
@@ -232,6 +245,7 @@ class Table:
     def read_found(self, path: Path, keys: Sequence[str]) -> AsyncIterator[Page]:
         """Read the pairs that a guarded ``search`` has found."""
         self.note_keys(keys)
+        self.audit(keys)
         return indexed.pages(self._transaction, self.namespace, path, keys)
 
     def finds_few(self, search: Search, most: int) -> bool:
@@ -241,7 +255,7 @@ class Table:
     def read_first(self, path: Path, order: Order, count: int) -> AsyncIterator[Page] | None:
         """Read a range of which about ``count`` pairs are needed. Return None if ``read`` does this as well."""
         transaction = self._transaction
-        if path.keys is not None or not self.is_current or not transaction.guards_partly(order):
+        if path.keys is not None or not self.is_current or self.is_audited or not transaction.guards_partly(order):
             return None
         from kvql_server.transaction.partial_scans import PartialScan
 
@@ -251,7 +265,7 @@ class Table:
 
     def frame(self, path: Path, *, always: bool = False) -> Frame | None:
         """Return the rows for a scan on columns, or None if it must read the pairs."""
-        if self.repeats_keys or self.has_large_hashes or path.keys is not None:
+        if self.repeats_keys or self.has_large_hashes or self.is_audited or path.keys is not None:
             return None
         frame = self._transaction.reading.frame(self.namespace, path.start, path.end, always=always)
         self._transaction.reading.used_columns |= frame is not None
@@ -299,6 +313,8 @@ class Table:
 
     async def get_many(self, namespace: str, keys: Sequence[str]) -> list[Entry | None]:
         transaction = self._transaction
+        if self.is_audited:
+            self.audit(keys)
         if not self.is_current:
             return await self.reader.get_many(namespace, keys)
         if self.returned is not None:

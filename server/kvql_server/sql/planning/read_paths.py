@@ -94,6 +94,24 @@ def mark_returned(planner: Planner, *, is_write: bool) -> None:
         _mark(planner, write.target, _returned_by(planner, write, write.target))
 
 
+def mark_audited(planner: Planner) -> None:
+    """Tell the secret tables of a plan whether it reads their values. A write only does so with RETURNING."""
+    write = planner.write
+    names = names_in([*planner.binder.roots, *planner.binder.compared, *planner.passed_on])
+    for source in planner.pairs:
+        if not source.table.record.is_secret:
+            continue
+        if write is not None and source is write.target:
+            is_read = bool(write.command.returning)
+        else:
+            of_values = (recorded_reads.VALUE, recorded_reads.MEMBERS)
+            is_read = source.table.of_members or any(
+                not path or path[0] in of_values for path in paths_of(source, names)
+            )
+        table = cast("MemberTable", source.table).heads if source.table.of_members else source.table
+        table.is_audited |= is_read
+
+
 def _returned_by(planner: Planner, write: BoundWrite, target: Pairs) -> set[Path]:
     """Return the paths on which the result of RETURNING depends."""
     assigning = {node for one in write.assignments for node in one.nodes}

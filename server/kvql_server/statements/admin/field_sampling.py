@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from kvql.language.names import RESERVED, VALUE
 from kvql.values import Json, display, literal, type_of
+from kvql.values.differences import HIDDEN
 from kvql_server.engines import admin_interface
 from kvql_server.engines.base import MEMBERS
 from kvql_server.request.context import Call
@@ -40,7 +41,7 @@ _NESTED: Final = frozenset({dict, list})
 Row = tuple[str, str | None, str]
 
 
-async def contents(transaction: Transaction, call: Call, namespace: str) -> list[Row]:
+async def contents(transaction: Transaction, call: Call, namespace: str, *, is_secret: bool) -> list[Row]:
     """Return the rows that DESCRIBE adds for the pairs that the user may read. There are none if there are no pairs."""
     count = await transaction.count(namespace, call.work.turn)  # this also guards the pairs of the sample
     # a foreign store returns its pairs in no particular order, so the first ones are a sample
@@ -62,7 +63,7 @@ async def contents(transaction: Transaction, call: Call, namespace: str) -> list
             )
         )
     # a thread computes this, because the values may be large
-    fields = await call.work.aside(_fields, values)
+    fields = await call.work.aside(_fields, values, is_secret)
     return [*rows, *(("values", name, text) for name, text in fields)]
 
 
@@ -116,7 +117,7 @@ async def _sample(transaction: Transaction, call: Call, namespace: str, count: i
     return values
 
 
-def _fields(values: Sequence[Any]) -> list[tuple[str | None, str]]:
+def _fields(values: Sequence[Any], is_secret: bool) -> list[tuple[str | None, str]]:
     """Return the names of the fields in these values, each with a text that describes it.
 
     The values that are not JSON objects together have the name ``value``. If there are more than ``FIELDS_MAX`` fields,
@@ -137,15 +138,17 @@ def _fields(values: Sequence[Any]) -> list[tuple[str | None, str]]:
     named = [(f"{VALUE}.{name}" if name in RESERVED else name, items) for name, items in found.items()]
     if others:
         named.append((VALUE, others))
-    texts: list[tuple[str | None, str]] = [(name, described(items, len(values))) for name, items in named]
+    texts: list[tuple[str | None, str]] = [
+        (name, described(items, len(values), is_secret=is_secret)) for name, items in named
+    ]
     return [*texts, (None, f"{len(more)} more fields")] if more else texts
 
 
-def described(items: Sequence[Any], count: int) -> str:
+def described(items: Sequence[Any], count: int, *, is_secret: bool = False) -> str:
     """Describe the values of one field, which ``len(items)`` of ``count`` sampled pairs have."""
     kinds = dict.fromkeys("json" if type(item) in _NESTED else type_of(item).name.lower() for item in items)
     text = f"{' or '.join(kinds)} in {_share(len(items), count)}"
-    shown = ", ".join(_usual(items))
+    shown = HIDDEN if is_secret else ", ".join(_usual(items))
     return f"{text}: {shown}" if shown else text
 
 

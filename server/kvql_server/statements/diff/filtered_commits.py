@@ -54,6 +54,7 @@ class Interleaved:
 
     def __init__(self, transaction: Transaction, sight: Sight, table: Table, runs: Sequence[Run]) -> None:
         self.namespace = table.name
+        self.is_secret = table.record.is_secret
         self.states_of = partial(states_of, transaction, sight, table)
         self._snapshot = sight.snapshot
         self._table = table

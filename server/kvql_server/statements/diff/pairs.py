@@ -55,6 +55,10 @@ class States(NamedTuple):
     has_expiry: bool = True
     """Whether the entries have their expiry times. An external Redis server needs a further command for each key."""
 
+    @property
+    def is_secret(self) -> bool:
+        return any(table is not None and table.record.is_secret for table in (self.old, self.new))
+
 
 def value_in(entry: Any) -> Any:
     return ABSENT if entry is None else entry.value

@@ -31,6 +31,7 @@ from kvql_server.statements.diff.filtered_commits import Interleaved, PairChange
 from kvql_server.statements.diff.pairs import States, candidates, value_in
 from kvql_server.statements.diff.unlisted_members import Side, UnlistedMembers
 from kvql_server.statements.show_history.named_keys import NamedKeys
+from kvql_server.transaction.opened_namespaces import Names
 
 Compared = Callable[[ExitStack], Iterable[States | Interleaved]]
 """Opens the states of each namespace in turn. The stack closes those that are open when reading stops."""
@@ -64,6 +65,9 @@ class DiffRows:
         self._compared = compared
         self._notices = notices
         self._closing = closing
+        self.hides_secrets = False
+        self.names: Names | None = None
+        """If the rows have secret values, this records their keys for the audit log."""
         self._hides_expiry = False
         self._reversals = reversals
         self._named_keys = named_keys
@@ -123,7 +127,9 @@ class DiffRows:
             of_table = memory.part()
             pairs = self._of_states(table, of_table) if isinstance(table, States) else self._of_runs(table, of_table)
             async for key, found, is_long in pairs:
-                rows = self._rows(table.namespace, key, found)
+                if self.names is not None and table.is_secret:
+                    self.names.note_secret_reads(table.namespace, [key])
+                rows = self._rows(table.namespace, key, found, is_hidden=self.hides_secrets and table.is_secret)
                 is_first_page = True
                 while some := await work.aside(_next_page, rows) if is_long else _next_page(rows):
                     self._differing[table.namespace] += is_first_page
@@ -131,10 +137,12 @@ class DiffRows:
                     yield some
             of_table.free()
 
-    def _rows(self, namespace: str, key: str, found: Iterable[Difference]) -> Iterator[tuple[Any, ...]]:
+    def _rows(
+        self, namespace: str, key: str, found: Iterable[Difference], *, is_hidden: bool
+    ) -> Iterator[tuple[Any, ...]]:
         for one in found:
             if one.path != _EXPIRY:
-                yield one.row(namespace, key)
+                yield (one.hidden() if is_hidden else one).row(namespace, key)
             elif self._command.verbose:
                 yield one.change, namespace, key, "key.expires_at", None if one.old is ABSENT else one.old, one.new
             else:
@@ -200,7 +208,10 @@ class DiffRows:
         if len(kinds) == 2 and kinds[0] == kinds[1]:
             before, after = _member_tables(states(), key)
             contents = await members.contents(before, after, key, kinds[0], self._call.work, memory)
-            return differences.differences(*contents), True
+            found = differences.differences(*contents)
+            if self.hides_secrets and (before.heads.record.is_secret or after.heads.record.is_secret):
+                found = (one._replace(path=()) for one in found)  # the members of a set are in the paths
+            return found, True
         if is_identical(old, new):
             return (), False
         if kinds or type(old) is not Json or type(new) is not Json:

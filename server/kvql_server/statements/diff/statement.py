@@ -46,11 +46,16 @@ class _Found(NamedTuple):
 
 
 async def show(transaction: Transaction, call: Call) -> Result:
-    return (await open_report(transaction, call, call.request.show_diff)).result(OF_DIFF)
+    return (await open_report(transaction, call, call.request.show_diff, is_displayed=True)).result(OF_DIFF)
 
 
-async def open_report(transaction: Transaction, call: Call, command: pb.ShowDiffCommand) -> Report:
-    """Check the statement and open its snapshots. The values are compared only when the rows are read."""
+async def open_report(
+    transaction: Transaction, call: Call, command: pb.ShowDiffCommand, *, is_displayed: bool = False
+) -> Report:
+    """Check the statement and open its snapshots. The values are compared only when the rows are read.
+
+    A diff that ``is_displayed`` hides secret values. After FROM, it is data that a query asks for, so it has them.
+    """
     _check_form(command)
     with ExitStack() as closing:
         if command.transaction:
@@ -66,6 +71,12 @@ async def open_report(transaction: Transaction, call: Call, command: pb.ShowDiff
     rows = DiffRows(
         call, command, found.redefinitions, found.compared, found.notices, kept, found.reversals, found.named_keys
     )
+    if is_displayed:
+        rows.hides_secrets = True
+    else:
+        rows.names = transaction.names
+        for name in [name for name, record in found.used if record.is_secret]:
+            transaction.names.secrets.setdefault(name, {})
     return Report(rows.pages, found.notices, check, kept)
 
 

@@ -408,6 +408,7 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
         need(hasattr(kind, command))
         statements = kind(code, transaction, policy.pairs_max(is_shared=is_shared), is_lenient=is_lenient)
         rows, number, completed = getattr(statements, command)(getattr(request, command))
+        need(not transaction.names.secrets)
         if transaction.names.with_collections and code.columns:
             from kvql_server.statements.collection_summaries import without_heads
 

@@ -11,6 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvql import ast, errors
+from kvql.errors import Reason
 from kvql.language.names import counted, listed, short, sql_table
 from kvql.printer.words import members_of
 from kvql.result import Notice, Result, WarningNotice
@@ -154,7 +155,7 @@ class _Purge:
         gaps: dict[str, list[erased_versions.Gap]] = {}
         for key, state in states:
             gaps.setdefault(key, []).append((state.entry.revision, state.end))
-        notices = [] if keys else expressions.notices(self._former.builder)
+        notices = [] if keys else self._about_condition(self._former)
         notices += [*_doubts(plan), *await self._remaining_copies([plan]), *await self._copies([plan])]
         if past.record.has_collections:
             notices += await self._about_collections(plan)
@@ -371,6 +372,11 @@ class _Purge:
             notices.append(Notice(message, hint, errors.DOUBT))
         return notices
 
+    def _about_condition(self, search: Change) -> list[Notice]:
+        """Return the notices that may explain why nothing matches. Most of them can quote a value."""
+        notices = expressions.notices(search.builder)
+        return [one for one in notices if one.reason == Reason.ABSENT_FIELD or not search.record.is_secret]
+
     def _absent_fields(self) -> list[Notice]:
         """Report the fields of the condition that neither a present nor a deleted row had."""
         scope = self._present.builder.scope
@@ -382,7 +388,7 @@ class _Purge:
 
     async def _notices(self, plans: list[Plan]) -> list[Notice]:
         call = self._call
-        notices = self._absent_fields() if plans[0].rows else expressions.notices(self._present.builder)
+        notices = self._absent_fields() if plans[0].rows else self._about_condition(self._present)
         is_dry = call.request.mode == pb.MODE_DRY_RUN
         for plan in plans:
             name = plan.past.name

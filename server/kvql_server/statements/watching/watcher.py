@@ -19,9 +19,9 @@ import asyncio
 import contextlib
 import time
 from bisect import bisect_left
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
@@ -94,6 +94,10 @@ class Watcher:
         self._record = record
         self._storage = self._storage_of(record)
         self._since = since
+        self.on_keys: Callable[[list[str]], None] | None = None
+        """For a secret namespace, gets the keys of all events that are sent."""
+        self.censor: Callable[[Error], None] | None = None
+        """As ``Pages.censor``. Some front ends read the events from here."""
         self._altered: altered_rows.AlteredRows | None = None
         """The rest of a commit that has changed columns, if ``_batch`` has only a part of it."""
         self._altered_until = position.revision - bool(position.after_key and snapshot is None)
@@ -147,11 +151,11 @@ class Watcher:
                 return await self._begin()
             work.check()
             if self._snapshot is not None:
-                return await self._initial()
+                return self._audited(await self._initial())
             shown = await self._changes()
             if shown is None and time.monotonic() - self._checked_at > CHECK_S:
                 await self._check()
-            return shown
+            return shown if self.on_keys is None else self._audited(shown)
         except base.Compacted as e:
             await self._check()  # PURGE deletes the history, too
             message = str(e).replace(self._storage, self.namespace)
@@ -161,7 +165,16 @@ class Watcher:
         except base.EngineError as e:
             raise engine_error(e) from e
         except Error as e:
+            if self.censor is not None:
+                self.censor(e)
             raise placed(e, sql_context(self._call).places) from None
+
+    def _audited(self, shown: Shown | None) -> Shown | None:
+        if self.on_keys is not None and shown is not None:
+            rows: Any = shown.rows
+            keys = rows.keys if isinstance(rows, events.InitialPairs) else [row[2] for row in rows]
+            self.on_keys([key for key in dict.fromkeys(keys) if key is not None])
+        return shown
 
     async def _begin(self) -> Shown:
         """Start the watch, and tell the client at which revision. Raise an error if the commits after it are no longer

@@ -15,7 +15,8 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.changes import of_table
-from kvql.language.names import counted
+from kvql.language.names import counted, sql_table
+from kvql.language.namespace_options import SECRET
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import quote
@@ -106,11 +107,18 @@ class _Transfer:
         if not command.is_prefix:
             check_keys(transaction, source, record, [command.key])
         has_text_keys = record.options.get(KEYS) == TEXT
+        is_secret = record.is_secret
         must_exist = call.request.needs_namespace
         record, is_new = await call.access.writable(transaction, call.principal, target, must_exist=must_exist)
         _check_not_table(target, record, command)
         if is_new and has_text_keys:  # otherwise the new namespace could reject the source's keys
             record = replace(record, options=record.options | {KEYS: TEXT})
+        if is_new and is_secret:
+            record = replace(record, options=record.options | {SECRET: True})
+        if is_secret and not record.is_secret:
+            message = f"cannot copy from secret namespace {source} into {target}, which is not secret"
+            hint = f"make it secret first: ALTER NAMESPACE {sql_table(target)} SET (secret = TRUE)"
+            raise errors.error(errors.NOT_READY, message, hint=hint)
         job = cls(transaction, call, source, target, record)
         job._creates_target = is_new
         return job

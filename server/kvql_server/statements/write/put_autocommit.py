@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.language.namespace_options import SECRET
 from kvql.result import Notice, Result
 from kvql_server.catalog.records import NAMESPACE, Namespace, encode
 from kvql_server.engines import base
@@ -39,7 +40,7 @@ from kvql_server.transaction.statement_writes import StatementWrites
 
 
 class Constrained(Exception):
-    """The statements need transactions, because their table has constraints."""
+    """The statements need transactions, because their namespace has constraints or is secret."""
 
 
 def outdated() -> Error:
@@ -61,7 +62,7 @@ async def checked(call: Call, run: Run) -> Batch:
         except Error as e:
             batch.refuse(e)
             return batch
-        if record.constrained:
+        if record.constrained or SECRET in record.options:
             raise Constrained
         batch.storage, batch.reach = snapshot.storage(namespace), snapshot.reach(namespace)
         batch.creates = record if new else None

@@ -122,5 +122,7 @@ def _is_newer(prefix: str, entry: Entry, revision: int) -> bool:
 def open_table(transaction: Transaction, name: str, record: Namespace) -> None:
     """Let the transaction read and write all rows of a table, with the columns of this record."""
     transaction.open(name, record.storage_of(name), None, record.conversion)
+    if record.is_secret:
+        transaction.names.secrets.setdefault(name, {})
     if record.has_collections:
         transaction.writing.watch_heads(record.storage_of(name))

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from kvql.language.names import short
+from kvql.values.differences import HIDDEN
 from kvql_server.collections import heads, layout
 from kvql_server.collections.base import Collection
 from kvql_server.collections.member_pairs import Placed
@@ -142,6 +143,8 @@ class MemberMerge:
 
     def title(self, place: str, entry: Entry | None) -> str:
         assert entry is not None
+        if self.collection.namespace in self._commits.transaction.names.secrets:
+            return f"member {HIDDEN}"
         return f"member {short(str(_member_in(self.collection.key, place, entry.value)))}"
 
     def _overwrites(self, title: str, now: Entry | None) -> bool:

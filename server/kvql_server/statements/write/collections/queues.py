@@ -45,6 +45,8 @@ async def pop(transaction: Transaction, call: Call) -> Result:
     record = await call.access.existing(transaction, call.principal, namespace, WRITE)
     check_keys(transaction, namespace, record, [command.key])
     queue = await List.open(transaction, call, namespace, command.key, writes=True)
+    if transaction.names.secrets:
+        transaction.names.note_secret_reads(namespace, [command.key])
     if transaction.digest is not None:
         transaction.digest.add_key(transaction.storage(namespace), POPPED, command.key)
     rows = [(command.key, value) for value in await queue.pop()]

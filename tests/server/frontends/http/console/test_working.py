@@ -220,3 +220,22 @@ def test_a_collection_leads_to_its_members(console, admin):
     console.click("Members")
     expect(console["#table"]).to_contain_text("score")
     assert [row[-2:] for row in console.rows()] == [["bob", "1"], ["ann", "2"]]
+
+
+def test_the_values_of_a_secret_namespace_appear_only_on_request(load_console, admin):
+    admin.run("CREATE NAMESPACE vault WITH (secret = TRUE); INSERT INTO vault VALUES ('db', 'hunter1')")
+    admin.run("UPDATE vault SET value = 'hunter2'")
+    console = load_console()
+    console.click("vault")
+    expect(console["#cell-0-1"]).to_contain_text("(hidden)")
+    console["#cell-0-0"].click()
+    expect(console["#inspector"]).to_contain_text("Show value")
+    assert "hunter" not in console.page.content()
+    console.click("Show value")
+    expect(console["#inspector"]).to_contain_text("hunter2")
+    console.run("SELECT key FROM vault WHERE value = 'hunter2'")
+    assert "hunter" not in console.page.url + console.page.evaluate("JSON.stringify(localStorage)")
+    console.page.locator("[data-view=history]").click()
+    changes = console.page.get_by_role("region", name="This commit")
+    expect(changes).to_contain_text("(hidden)")
+    expect(changes).not_to_contain_text("hunter")

@@ -14,6 +14,8 @@ class Store extends EventTarget {
   /** The answer of /v1/me. */
   about = null;
   #described = new Map();
+  /** The namespaces that `shapeOf` has found to be secret. */
+  secret = new Set();
 
   on(name, listener) {
     this.addEventListener(name, listener);
@@ -72,7 +74,10 @@ class Store extends EventTarget {
     const constraints = of("constraint").map((row) => row[2]);
     const naming = primaryKey(constraints) ?? fields;
     const isKeyed = of("key").length > 0; // the key is computed from the primary key
-    return { columns, fields, constraints, naming, key, value, isKeyed, isView: of("view").length > 0 };
+    const isSecret = of("setting").some((row) => row[1] === "secret");
+    if (isSecret) this.secret.add(name);
+    else if (described.length) this.secret.delete(name);
+    return { columns, fields, constraints, naming, key, value, isKeyed, isSecret, isView: of("view").length > 0 };
   }
 
   /** Returns a map with the shapes of those names that are tables. */

@@ -137,3 +137,7 @@ export function shown(cell, most = 200) {
     cell === "" ? el("i", "empty") : cut(textOf(cell), most).replaceAll("\n", "↵"),
   );
 }
+
+/** What stands for a value of a secret namespace. It is only displayed. */
+export const HIDDEN = "(hidden)";
+export const hidden = (cell) => (cell == null ? cell : HIDDEN);

@@ -1,6 +1,6 @@
 // Writes the queries that filter, sort and page a namespace or another query, so that the store works on all rows.
 
-import { literal } from "../base/values.js";
+import { HIDDEN, literal } from "../base/values.js";
 import { quoted, uniqueNames } from "../base/words.js";
 
 export const PAGE = 1000;
@@ -21,21 +21,24 @@ export class Listing {
   searched = null;
   /** Unique names for the columns, if the query gives several the same one. */
   aliases = null;
+  /** Whether the pages show only the keys, because the namespace is secret. A download still has the values. */
+  hidesValues = false;
 
   constructor(fields) {
     Object.assign(this, fields);
   }
 
   /** `shape` comes from `store.shapeOf`. */
-  static ofNamespace(name, { key, fields, naming, isView, isKeyed }) {
+  static ofNamespace(name, { key, fields, naming, isView, isKeyed, isSecret }) {
     const last = key === "key" ? key : `${key} AS ${quoted(key)}`;
     if (isView) return new Listing({ source: quoted(name) });
-    const listing = new Listing({ source: quoted(name), namespace: name, key });
+    const listing = new Listing({ source: quoted(name), namespace: name, key, hidesValues: isSecret });
     // the key of a row pads its numbers with zeros, but only the key has all parts of a composite primary key
     const searched = isKeyed
       ? [...naming.map((one) => `${quoted(one)}::text`), ...(naming.length > 1 ? [key] : [])]
       : null;
-    return fields.length ? listing.with({ columns: `*, ${last}`, hidesKey: isKeyed, searched }) : listing;
+    if (!fields.length) return listing;
+    return listing.with({ columns: `*, ${last}`, hidesKey: isKeyed && !isSecret, searched });
   }
 
   static ofQuery(text, namespace, columns) {
@@ -81,6 +84,8 @@ export class Listing {
   }
 
   get text() {
-    return `${this.wholeText} LIMIT ${PAGE}${this.page ? ` OFFSET ${this.page * PAGE}` : ""};`;
+    const key = this.key === "key" ? this.key : `${this.key} AS ${quoted(this.key)}`;
+    const shown = this.hidesValues ? this.with({ columns: `${key}, ${literal(HIDDEN)} AS value` }) : this;
+    return `${shown.wholeText} LIMIT ${PAGE}${this.page ? ` OFFSET ${this.page * PAGE}` : ""};`;
   }
 }

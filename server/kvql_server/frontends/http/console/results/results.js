@@ -115,6 +115,7 @@ function arrange() {
 
 function filter(row, at, keeps = true) {
   const { listing } = view.result;
+  if (listing?.hidesValues && view.sheet.expressions[at] !== listing.key) return toast("These values are hidden.");
   // the table may have sorted the rows itself, in which case the listing doesn't know the order
   if (listing)
     actions.list(
@@ -163,10 +164,12 @@ async function inspect(row, at, opens) {
   if (signal.aborted) return;
   try {
     const now = await actions.open(listing.namespace, key);
-    const isNewer = now.revision > revision;
+    const isNewer = now.revision > revision && !listing.hidesValues;
+    const reveal = () => fill(values, tree([["value", now.value]], 3));
     fill(
       pair,
       now.tools,
+      listing.hidesValues && el("button", { onclick: reveal }, "Show value"),
       isNewer &&
         message(
           {
@@ -216,7 +219,7 @@ function toggleTable() {
 /** Only a listing runs again for this, because another statement may change data. */
 async function download(save) {
   const { result, sheet } = view;
-  if (hasAll(result)) {
+  if (hasAll(result) && !result.listing?.hidesValues) {
     const saved = new Sheet(result, true);
     const positions = new Map(sheet.rows.map((row, at) => [row, at]));
     const rows = table.rows.map((row) => saved.rows[positions.get(row)]);

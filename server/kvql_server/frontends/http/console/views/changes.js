@@ -3,7 +3,7 @@
 import { differences } from "../base/api.js";
 import { el } from "../base/dom.js";
 import { alignedPieces, markedText } from "../base/texts.js";
-import { isObject, kindOf, members, shown, textOf } from "../base/values.js";
+import { HIDDEN, isObject, kindOf, members, shown, textOf } from "../base/values.js";
 import { cut } from "../base/words.js";
 
 const COLOURS = {
@@ -77,7 +77,7 @@ export function change(event, key, before, after, aside, known, expiry) {
     else if (!count) note(isSummary(before) && !known ? "members or expiry changed" : "the value is unchanged");
   };
   if (known) show(known);
-  else if (colour !== "changed" || before === undefined) showWhole();
+  else if (colour !== "changed" || before === undefined || after === HIDDEN) showWhole();
   else differences(before, after).then(show, showWhole);
   return item;
 }

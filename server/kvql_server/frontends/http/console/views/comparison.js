@@ -2,7 +2,7 @@
 
 import { query, rows } from "../base/api.js";
 import { store } from "../base/store.js";
-import { literal } from "../base/values.js";
+import { hidden, literal } from "../base/values.js";
 import { quoted } from "../base/words.js";
 import { change, titleOf } from "./changes.js";
 
@@ -22,6 +22,10 @@ export const changesSince = (namespace, revision, options) =>
 
 const keyIn = (column, keys) => `${column} IN (${keys.map(literal).join(", ")})`;
 
+/** A path can be a member of a set, so it is left out too. */
+const withoutValues = ([key, event, path, before, after]) =>
+  path === "key.expires_at" ? [key, event, path, before, after] : [key, event, path && "…", hidden(before), hidden(after)];
+
 /** Each pair that the `diff` shows as updated must exist at the `revision`. */
 async function changes(namespace, diff, revision, { signal, aside, keys }) {
   const source = `FROM (${diff}) AS d WHERE namespace = ${literal(namespace)}${keys ? ` AND ${keyIn("key", keys)}` : ""}`;
@@ -40,8 +44,8 @@ async function changes(namespace, diff, revision, { signal, aside, keys }) {
       `SELECT key, change, path, old_value, new_value FROM (${numbered}) AS l WHERE n <= ${LINES_MAX} ORDER BY n`,
       { signal },
     );
-    const linesOf = Map.groupBy(lines, ([key]) => key);
     const shape = await store.shapeOf(namespace);
+    const linesOf = Map.groupBy(shape.isSecret ? lines.map(withoutValues) : lines, ([key]) => key);
     const values = await namingValues(namespace, shape, shown, revision, signal);
     // a write between the two queries may have removed a difference
     const items = shown
@@ -61,7 +65,7 @@ async function changes(namespace, diff, revision, { signal, aside, keys }) {
 
 /** Reads rows for their primary keys, which a diff doesn't include. Without them, the keys still identify the rows. */
 async function namingValues(namespace, shape, keys, revision, signal) {
-  if (!shape.naming.length) return new Map();
+  if (!shape.naming.length || shape.isSecret) return new Map();
   const text = `SELECT ${shape.key}, ${shape.value} FROM ${quoted(namespace)} AS OF REVISION ${revision}`;
   return new Map(await rows(`${text} WHERE ${keyIn(shape.key, keys)}`, { signal }).catch(() => []));
 }

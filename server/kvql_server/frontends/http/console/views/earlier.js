@@ -9,7 +9,9 @@ const KEPT_MAX = 200;
 const LENGTH_MAX = 10_000;
 
 const place = () => `kvql.earlier:${JSON.stringify([location.pathname, store.about?.store, store.about?.user])}`;
-const isKept = (text) => text.length <= LENGTH_MAX && !isSecret(text);
+const isNamed = (name, text) => text.toLowerCase().includes(name.toLowerCase());
+const usesSecrets = (text, namespace) => [...store.secret].some((name) => name === namespace || isNamed(name, text));
+const isKept = (text, namespace) => text.length <= LENGTH_MAX && !isSecret(text) && !usesSecrets(text, namespace);
 
 function kept() {
   try {
@@ -19,8 +21,14 @@ function kept() {
   }
 }
 
-export function remember(text, namespace, outcome) {
-  if (!isKept(text)) return;
+export async function remember(text, namespace, outcome) {
+  // only a statement that writes is likely to have a value, and the shapes tell which namespaces are secret
+  if (/\b(put|upsert|update|insert|merge|purge|push)\b/i.test(text)) {
+    const used = store.namespaces.filter(({ name }) => name === namespace || isNamed(name, text));
+    await Promise.all(used.map(({ name }) => store.shapeOf(name)));
+  }
+  if (usesSecrets(text, namespace)) showInAddress("");
+  if (!isKept(text, namespace)) return;
   const others = kept().filter((one) => one.text !== text || one.namespace !== namespace);
   try {
     localStorage.setItem(
@@ -39,7 +47,7 @@ export function forget() {
 
 /** Puts a query into the fragment, which a browser never sends. Returns false if the text may not stand there. */
 export function showInAddress(query, namespace) {
-  const fragment = query && isKept(query) ? `#${new URLSearchParams({ namespace, query })}` : "";
+  const fragment = query && isKept(query, namespace) ? `#${new URLSearchParams({ namespace, query })}` : "";
   history.replaceState(null, "", location.pathname + fragment);
   return fragment !== "";
 }

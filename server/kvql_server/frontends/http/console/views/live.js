@@ -3,6 +3,7 @@
 import { watch } from "../base/api.js";
 import { byId, el, fill, latest, message } from "../base/dom.js";
 import { store } from "../base/store.js";
+import { hidden } from "../base/values.js";
 import { number } from "../base/words.js";
 import { change, titleOf } from "./changes.js";
 
@@ -70,13 +71,14 @@ function note(...content) {
 }
 
 async function draw(own) {
-  const shape = store.noun(own.namespace) === "row" ? await store.shapeOf(own.namespace) : null;
+  const shape = await store.shapeOf(own.namespace);
   own.drawing = null;
   if (own !== feed) return;
   const list = byId("events");
   for (const { event, key, old_value, value, by, revision } of own.waiting.splice(0)) {
-    const title = titleOf(shape, key, value, old_value);
-    list.prepend(change(event, title, old_value, value, el("span.muted", { title: `revision ${revision}` }, by)));
+    const [before, after] = shape.isSecret ? [old_value, value].map(hidden) : [old_value, value];
+    const title = titleOf(store.noun(own.namespace) === "row" ? shape : null, key, after, before);
+    list.prepend(change(event, title, before, after, el("span.muted", { title: `revision ${revision}` }, by)));
   }
   while (list.children.length > SHOWN_MAX) list.lastChild.remove();
   fill(byId("live-count"), own.count > SHOWN_MAX ? `last ${SHOWN_MAX} of ${number(own.count)}` : own.count);

@@ -40,6 +40,7 @@ export function profileOf(namespace) {
 async function read(namespace) {
   const { count } = store.namespaces.find(({ name }) => name === namespace) ?? {};
   const shape = await store.shapeOf(namespace);
+  if (shape.isSecret) return { fields: [], sample: false, out: 0, about: ["The values are secret"] };
   const isDeclared = shape.isView || shape.fields.length > 0;
   const [isWhole, isSpread] = [count <= WHOLE_MAX, count > WHOLE_MAX];
   const part = isWhole ? "" : isSpread ? `WHERE random() < ${(SAMPLE / count).toFixed(12)}` : `LIMIT ${SAMPLE}`;

@@ -1,0 +1,102 @@
+"""Hide the values of secret namespaces in what the shell itself displays or saves.
+
+The server hides them in diffs, previews and errors. It can't do so for the events of a WATCH, which are data, or for
+the text that the user types, which it never sees.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator
+from typing import TYPE_CHECKING, Any, Final
+
+from kvql import ast, parser
+from kvql.compiler.statements import Prepared
+from kvql.errors import Error
+from kvql.language.names import KEY
+from kvql.node import Node
+from kvql.span import Span
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values.differences import HIDDEN
+
+if TYPE_CHECKING:
+    from kvql.client import Client
+
+LISTING: Final[Any] = Prepared(lambda: pb.Request(namespaces=pb.NamespacesCommand(secret=True)))
+"""A statement that returns the names of the secret namespaces."""
+_MAKES_SECRET: Final = re.compile(
+    r"""\b(?:NAMESPACE|TABLE)\s+(?:IF\s+NOT\s+EXISTS\s+)?"?([\w.]+)[^;]*?\bsecret\s*=\s*true""", re.IGNORECASE
+)
+_PLAIN_COMMAND: Final = re.compile(r"""\s*\\(?!set\b)[^'"]*""")
+"""A backslash command that has no value."""
+_WORD: Final = re.compile(r"\w+")
+_WITHOUT_VALUES: Final = (
+    ast.Get, ast.Has, ast.DeleteKeys, ast.KeyTransfer, ast.ShowKeys, ast.ShowData, ast.ShowPrefixes, ast.ShowDiff,
+    ast.ShowHistory, ast.RestoreRevision, ast.Option, ast.AsOf, ast.Export, ast.Import, ast.Pop,
+)  # fmt: skip
+_OTHER_FIELDS: Final = frozenset({"key", "keys", "limit", "offset", "ttl", "comment", "batch_size", "from_revision"})
+
+
+def namespaces(client: Client) -> set[str]:
+    """Return the secret namespaces. This uses another connection, so that it can't disturb the user's."""
+    if client.foreign is not None:
+        return set()
+    with client.sibling() as other:
+        return {name for (name,) in other.run(LISTING).rows}
+
+
+def made_secret(text: str) -> list[str]:
+    """Return the namespaces that a text makes secret, even if it has a syntax error."""
+    return _MAKES_SECRET.findall(text)
+
+
+def _words(text: str) -> set[str]:
+    return set(_WORD.findall(text.lower()))
+
+
+def may_concern(text: str, in_use: str | None, secret: Collection[str]) -> bool:
+    """Return whether a text may be about one of these namespaces. It needn't be a valid statement."""
+    named = _words(text)
+    return bool(made_secret(text)) or in_use in secret or any(_words(name) <= named for name in secret)
+
+
+def without_values(text: str) -> str:
+    """Return an entry of the prompt as the history keeps it for a secret namespace.
+
+    If it has values, it becomes a comment, so that running it again can't store the placeholder.
+    """
+    if _PLAIN_COMMAND.fullmatch(text):
+        return text
+    try:
+        spans = sorted(set(_values(parser.parse(text))))
+    except Error:
+        first, *rest = text.split(maxsplit=1) or [""]
+        return f"-- {first} {HIDDEN}" if rest else text
+    if not spans:
+        return text
+    for span in reversed(spans):
+        text = text[: span.start] + HIDDEN + text[span.end :]
+    return "\n".join([f"-- {line}" for line in text.splitlines()])
+
+
+def _values(node: Any, around: Span | None = None) -> Iterator[Span]:
+    """Yield the positions of the constants that may be values, as opposed to keys, limits and times."""
+    if isinstance(node, tuple | list):
+        for item in node:
+            yield from _values(item, around)
+    if not isinstance(node, Node) or isinstance(node, _WITHOUT_VALUES) or _compares_key(node):
+        return
+    span = node.span or around
+    if isinstance(node, ast.Literal | ast.JsonObject | ast.JsonArray):
+        yield from filter(None, [span])
+        return
+    for name in node._fields:
+        if name not in _OTHER_FIELDS:
+            yield from _values(getattr(node, name), span)
+
+
+def _compares_key(node: Node) -> bool:
+    if not isinstance(node, ast.Compare | ast.Like | ast.In):
+        return False
+    columns = node.find_all(ast.Column)
+    return bool(columns) and all(column.parts == (KEY,) for column in columns) and node.find(ast.Select) is None

@@ -1,0 +1,195 @@
+"""The values of a secret namespace appear only where they are asked for."""
+
+from __future__ import annotations
+
+import io
+import json
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from kvql_shell import secrets
+from kvql_shell.main import main
+from kvql_shell.prompt.history import History
+from kvql_shell.prompt.names import ServerNames
+from kvql_shell.render import Format, Style
+from kvql_shell.render.differences import Change
+from kvql_shell.render.watch_events import Live, without_values
+
+import kvql
+from kvql.client import connect
+
+MARK = "zq7"
+SETUP = f"""
+    CREATE NAMESPACE main WITH (secret = TRUE);
+    CREATE NAMESPACE plain;
+    PUT db {MARK}-old, stripe {{"token": "{MARK}-a", "pin": 7007, "day": "01/02/2026"}}, port '7007';
+    CREATE UNIQUE INDEX ON main (token);
+    ALTER NAMESPACE main ADD CONSTRAINT long CHECK (length(token) > 4);
+    UPDATE db {MARK}-new;
+    CREATE NAMESPACE lists WITH (secret = TRUE);
+    USE lists;
+    PUSH tokens {MARK}-1;
+    PUSH tokens {MARK}-2;
+"""
+Run = Callable[..., tuple[int, str]]
+
+
+@pytest.fixture
+def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Run:
+    """Return a function that runs ``kvql`` beside the store ``./vault``, and returns its exit code and output."""
+    monkeypatch.chdir(tmp_path)
+    with kvql.connect("./vault", autocommit=True) as connection:
+        connection.executescript(SETUP)
+    return lambda *words: (main(list(words)), "".join(capsys.readouterr()))
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "GET db",
+        "SHOW DATA",
+        "SELECT value FROM HISTORY OF main",
+        "SELECT new_value FROM (SHOW DIFF REVISION WHERE TRUE)",
+        "UPDATE main SET value = value || '!' WHERE key = 'db' RETURNING value",
+    ],
+)
+def test_an_explicit_read_returns_the_value(run: Run, statement: str) -> None:
+    code, said = run("./vault", "-c", statement)
+    assert code == 0 and f"{MARK}-new" in said and "(hidden)" not in said
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SHOW DIFF REVISION WHERE TRUE",
+        "SHOW DIFF FROM main TO plain",
+        "SHOW DIFF FROM plain TO main",
+        f"BEGIN; UPSERT db {MARK}-next; SHOW DIFF TRANSACTION; ROLLBACK",
+        f"BEGIN; USE lists; PUSH tokens {MARK}-3; SHOW DIFF TRANSACTION; ROLLBACK",
+        "DESCRIBE main",
+        f"DRY RUN UPSERT db {MARK}-next",
+        "DRY RUN DELETE FROM main",
+        "DRY RUN INSERT INTO plain SELECT key, value FROM main",
+        "DRY RUN RESTORE REVISION WHERE key = 'db' AND updated > 0",
+        f"DRY RUN PURGE HISTORY FROM main WHERE value = '{MARK}-old'",
+        "CREATE TABLE t AS SELECT token FROM main; DESCRIBE t",
+        "CREATE MATERIALIZED VIEW v AS SELECT token FROM main; DESCRIBE v",
+        "COPY KEY db INTO fresh; DESCRIBE fresh",
+        "EXPORT main TO 'a.kvql'; IMPORT FROM 'a.kvql' INTO fresh; DESCRIBE fresh",
+        "EXPORT main TO 'a.kvql'; DRY RUN IMPORT FROM 'a.kvql' INTO main",
+    ],
+)
+def test_a_display_hides_the_value(run: Run, statement: str) -> None:
+    code, said = run("./vault", "-c", statement)
+    assert code == 0 and "(hidden)" in said, said
+    assert MARK not in said and "7007" not in said
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT value::integer FROM main WHERE key = 'db'",
+        "SELECT upper(token)::date FROM main",
+        "SELECT key FROM main WHERE day > '2026-01-15'",
+        "UPDATE main SET value = value::integer WHERE key = 'db'",
+        "UPDATE db (value + 1)",
+        f"PUT db {MARK}-again",
+        f"PUT fresh 1, db {MARK}-again",
+        f"UPDATE missing {MARK}-x",
+        f'PUT other {{"token": "{MARK}-a"}}',
+        f'BEGIN; PUT other {{"token": "{MARK}-a"}}',
+        f'PUT other {{"token": "{MARK}"}}',
+        f"UPDATE stripe token={MARK}-x",
+        f"UPSERT db ('{MARK}'::integer)",
+        f"UPSERT db {MARK} {MARK}",
+        f"UPSERT db '{MARK}",
+        f"SET db {MARK}",
+        "ALTER NAMESPACE main ADD CHECK (pin < 5)",
+        "COPY KEY db INTO plain",
+    ],
+)
+def test_an_error_does_not_quote_the_value(run: Run, statement: str) -> None:
+    code, said = run("./vault", "-c", statement)
+    assert code != 0 and "ERROR" in said, said
+    assert MARK not in said.lower() and "7007" not in said and "01/02" not in said
+
+
+def test_a_repeated_statement_hides_it_too(run: Run) -> None:
+    with kvql.connect("./vault", autocommit=True) as connection:
+        for _ in range(20):
+            connection.execute("SELECT value::integer FROM main WHERE key = ?", ["port"]).fetchall()
+        with pytest.raises(kvql.DataError) as failure:
+            connection.execute("SELECT value::integer FROM main WHERE key = ?", ["db"]).fetchall()
+    assert MARK not in str(failure.value)
+
+
+def test_other_namespaces_keep_their_messages(run: Run) -> None:
+    _, said = run("./vault", "-c", "BEGIN; GET port; USE plain; UPSERT a ('visible'::integer)")
+    assert "LINE 1" in said and "(hidden)" not in said
+
+
+def test_an_import_knows_what_it_would_overwrite(run: Run) -> None:
+    Path("next.kvql").write_text(f"UPSERT db {MARK}-next;")
+    _, said = run("./vault", "-c", "DRY RUN IMPORT FROM 'next.kvql' INTO main")
+    assert "would be overwritten: db" in said and MARK not in said
+
+
+def test_a_copy_stays_secret(run: Run) -> None:
+    assert run("copy", "./vault", "./new")[0] == 0
+    assert f"{MARK}-new" in run("./new", "get", "db")[1]
+    Path("next.json").write_text(json.dumps({"db": f"{MARK}-next"}))
+    for words in (("next.json", "./new", "--replace"), ("./vault", "./newer")):
+        code, said = run("copy", *words, "--dry-run")
+        assert code == 0 and "(hidden)" in said and MARK not in said
+
+
+def test_a_copy_into_a_plain_namespace_is_refused(run: Run) -> None:
+    run("./open", "-c", "PUT a 1")
+    code, said = run("copy", "./vault", "./open", "--replace")
+    assert code != 0 and "is secret" in said
+    assert MARK not in run("./open", "-c", "SHOW DATA")[1]
+
+
+def test_a_secret_namespace_cannot_be_public(run: Run) -> None:
+    assert "both secret and public" in run("./vault", "-c", "ALTER NAMESPACE main SET (public = TRUE)")[1]
+
+
+def test_a_table_of_events_hides_the_values() -> None:
+    columns = ["event", "revision", "key", "old_value", "value", "by"]
+    for screen in (None, 100):
+        out = io.StringIO()
+        live = Live(Format.TABLE, columns, out, Style(), screen)
+        live.write([without_values(columns, [("UPDATE", 5, "db", f"{MARK}-old", f"{MARK}-new", "ann")])])
+        assert out.getvalue().count("(hidden)") == 2
+    assert str(Change("(hidden)", "(hidden)")) == "(hidden) → (hidden)"
+
+
+@pytest.mark.parametrize(
+    ("typed", "saved"),
+    [
+        ("UPSERT db hunter2 TTL 1h;", "-- UPSERT db (hidden) TTL 1h;"),
+        ('PUT a {"b": ["c"]},\nd 5', "-- PUT a (hidden),\n-- d (hidden)"),
+        ("UPDATE main SET pin = 7 WHERE key = 'a'", "-- UPDATE main SET pin = (hidden) WHERE key = 'a'"),
+        ("PURGE HISTORY FROM main WHERE value = 'x'", "-- PURGE HISTORY FROM main WHERE value = (hidden)"),
+        ("LET token = 'x'", "-- LET token = (hidden)"),
+        ("UPSERT db 'hunter2", "-- UPSERT (hidden)"),
+        ("GET db; SELECT value FROM main LIMIT 5", "GET db; SELECT value FROM main LIMIT 5"),
+    ],
+)
+def test_the_history_keeps_no_values(typed: str, saved: str) -> None:
+    assert secrets.without_values(typed) == saved
+
+
+def test_the_history_file_hides_only_the_values_of_secret_namespaces(run: Run) -> None:
+    with connect("./vault") as client:
+        names = ServerNames(client.sibling, lambda: "plain")
+        history = History(Path("history"))
+        history.censor = names.censored
+        history.append_string("UPSERT colour red")
+        history.append_string(f"INSERT INTO main VALUES ('a', '{MARK}')")
+        history.append_string(f"BEGIN; CREATE NAMESPACE keys2 WITH (secret = true); USE keys2; PUT a {MARK}")
+        history.append_string(f"INSERT INTO keys2 VALUES ('b', '{MARK}')")
+        names.close()
+    saved = Path("history").read_text()
+    assert "+UPSERT colour red" in saved and MARK not in saved
