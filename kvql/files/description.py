@@ -49,6 +49,8 @@ class Description:
     """The views that read it."""
     has_collections: bool = False
     """Whether some of its keys may be collections."""
+    readable_prefixes: tuple[str, ...] = field(default=("",), compare=False, repr=False)
+    """The user can only read the keys that start with one of these."""
 
     @classmethod
     def of_namespace(cls, session: Session, name: ast.Name, source: str | None = None) -> Description:
@@ -79,6 +81,7 @@ class Description:
             has_data="no data" not in materialized,
             readers=tuple(texts("read by")),
             has_collections=bool(texts("collections")),
+            readable_prefixes=tuple(texts("readable prefix")) or ("",),
         )
 
     @property

@@ -258,6 +258,11 @@ def is_data_file(name: str) -> bool:
     return bool(stem) and ending in _DATA_ENDINGS
 
 
+def prefix_pattern(prefix: str) -> str:
+    """Return the LIKE pattern for the keys that start with ``prefix``."""
+    return prefix.replace("\\", "\\\\").replace("%", "\\%").replace("_", "\\_") + "%"
+
+
 def resembles_summary(value: object) -> bool:
     """Return whether decoded JSON has the form of a collection's summary. Only ``key.type`` can tell for certain."""
     if type(value) is not dict or "collection" not in value or value.keys() - {"last_id"} != {"collection", "size"}:

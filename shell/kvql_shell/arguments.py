@@ -117,7 +117,8 @@ _COPY: Final = """\
 Copy a namespace's pairs and definition from SOURCE to TARGET, and verify the
 copy. Both are URLs that include a namespace, such as redis://localhost:6379/0
 or kvql://ann@localhost/shop. A folder refers to its main namespace. SOURCE can
-also be a data file that has keys, such as app.env.
+also be a data file that has keys, such as app.env. Several settings files are
+merged recursively, and later files win: kvql copy base.yaml prod.yaml TARGET
 
 If any pairs can't be copied exactly, they are saved to a file along with the
 reason, and the exit code is 3. --user and --password-file apply only to TARGET."""
@@ -182,6 +183,8 @@ class Arguments:
     write: bool = False
     only_check: bool = False
     source: str = ""
+    overlays: list[str] = field(default_factory=list)
+    """The files that are merged into ``source``."""
     follow: bool = False
     replace: bool = False
     all: bool = False
@@ -191,7 +194,7 @@ class Arguments:
     status: bool = False
     dry_run: bool = False
     exit_code: bool = False
-    if_revision: int | None = None
+    if_revision: str | None = None
     table: str = "kvql_migrations"
     sql: bool = False
     baseline: int | None = None
@@ -314,6 +317,10 @@ class _Parser(argparse.ArgumentParser):
     def read(self, words: Sequence[str], options: Arguments) -> Arguments:
         """Fill in the options. Raise ``Misuse`` for a surplus word, with advice if the mistake is a usual one."""
         _, surplus = self.parse_known_args(list(words), options)
+        if options.command == "copy" and surplus and not any(word.startswith("-") for word in surplus):
+            # argparse can't collect several sources if there are options between them
+            *options.overlays, options.target = options.target or "", *surplus
+            return options
         if not surplus:
             return options
         message = f"unrecognized arguments: {' '.join(surplus)}"
@@ -395,10 +402,10 @@ def _folder(name: str) -> str:
     return path
 
 
-def _revision(text: str) -> int:
-    if not (text.isascii() and text.isdigit() and len(text) < 19):
-        raise argparse.ArgumentTypeError(f"{text!r} is not a revision number")
-    return int(text)
+def _guard(text: str) -> str:
+    if not re.fullmatch(r"[0-9]{1,18}|[0-9]{21,38}", text):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a value from --dry-run, or a revision number")
+    return text
 
 
 def _not_empty(text: str) -> str:
@@ -578,11 +585,12 @@ def _ping() -> _Parser:
 
 def _copy() -> _Parser:
     parser = _Parser("kvql copy", _COPY)
-    parser.add_argument("source", metavar="SOURCE")
+    parser.add_argument("source", metavar="SOURCE...")
     parser.add_argument("target", metavar="TARGET")
     add = parser.add_argument
     add("--follow", action="store_true", help="keep copying changes until you press Enter or send SIGTERM")
     add("--replace", action="store_true", help="overwrite TARGET, deleting pairs that aren't in SOURCE")
+    add("--prefix", type=_not_empty, metavar="P", help="only copy, overwrite and delete keys that start with P")
     add("--all", action="store_true", help="copy every namespace that you can read, keeping its name")
     add("--allow-empty", action="store_true", help="allow an empty SOURCE; with --replace, this empties TARGET")
     add("--dry-run", action="store_true", help="print the differences without changing anything")
@@ -597,9 +605,9 @@ def _copy() -> _Parser:
     add("--strict", action="store_true", help="copy everything in one commit, or nothing")
     add(
         "--if-revision",
-        type=_revision,
+        type=_guard,
         metavar="N",
-        help="copy in one commit, and only if TARGET hasn't changed since revision N (--dry-run prints N)",
+        help="only apply the changes that --dry-run showed when it printed N, in one commit",
     )
     add("--source-password-file", metavar="FILE", help="read the password for SOURCE from FILE, mode 0600")
     add("--rejected", metavar="FILE", help="where to save rejected pairs (default: copy.rejected.jsonl)")

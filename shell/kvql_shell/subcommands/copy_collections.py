@@ -53,7 +53,7 @@ def rows_of_redis(head: Row, reply: Sequence[Any]) -> Iterator[Row]:
 
 def are_equal(rows: Iterable[Row], present: Iterable[Row]) -> bool:
     """Return whether two collections have the same rows. Unlike ``content``, this keeps none of them in memory."""
-    return _digest(rows) == _digest(present)
+    return digest(rows) == digest(present)
 
 
 def content(rows: Iterable[Row], kind: str) -> Any:
@@ -80,7 +80,7 @@ def _write(target: Client, batch: list[Row], *, is_first: bool) -> None:
         raise
 
 
-def _digest(rows: Iterable[Row]) -> int:
+def digest(rows: Iterable[Row]) -> int:
     """Return a hash of members and their types. Their order counts only in a list."""
     total = 0
     for position, row in enumerate(map(Row.for_insert, rows)):

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
@@ -26,10 +26,11 @@ from kvql.client import Client, connect
 from kvql.errors import Error
 from kvql.files import formats, schemas
 from kvql.files.definitions.model import Definition
-from kvql.files.description import views_of
+from kvql.files.description import Description, views_of
 from kvql.files.host import namespaces, with_pairs
 from kvql.language.names import counted, listed
 from kvql.result import Result, ResultColumn
+from kvql.support.redaction import redact
 from kvql.transport.target import Target, has_other_files
 from kvql.values import differences, to_micros
 from kvql_shell import config, exits
@@ -41,14 +42,19 @@ from kvql_shell.render import Format
 from kvql_shell.scripts import undo
 from kvql_shell.session import Access, Session
 from kvql_shell.subcommands import copy_definition, copy_guard, copy_views
-from kvql_shell.subcommands.copy_namespace import NamespaceCopy, needs_one_commit
-from kvql_shell.subcommands.copy_transactions import NoSingleCommit, in_one_commit, row_limit, snapshot_of
+from kvql_shell.subcommands.copy_namespace import NamespaceCopy, needs_one_commit, one_commit_reason
+from kvql_shell.subcommands.copy_transactions import NoSingleCommit, in_one_commit, recoverable, row_limit, snapshot_of
 from kvql_shell.subcommands.copying import Pass, has_pairs
 
 _PAUSE_S: Final = 1.0
 
 
 def check_options(options: Arguments) -> None:
+    for source in (options.source, *options.overlays):
+        if options.overlays and not os.path.isfile(os.path.expanduser(source)):
+            raise Misuse(
+                f"{redact(source)} is not a file; only settings files can be merged, and the target comes last"
+            )
     source = options.source
     is_path = not source.startswith(("@", "kvql+")) and "://" not in source
     if (
@@ -63,6 +69,10 @@ def check_options(options: Arguments) -> None:
         raise Misuse("--follow makes many commits, so it cannot be combined with --dry-run or --strict")
     if options.follow and options.if_revision is not None:
         raise Misuse("--follow makes many commits, so it cannot be combined with --if-revision")
+    if options.prefix and (options.all or options.follow):
+        raise Misuse(
+            "--prefix copies part of one namespace in one commit, so it cannot be combined with --all or --follow"
+        )
     if options.form in (Format.KVQL, Format.RAW):
         raise Misuse(f"the {options.form} format cannot show differences")
 
@@ -81,6 +91,8 @@ def run(named: config.Target, access: Access, options: Arguments, settings: conf
                 target = _open_target(access, options, output, opened)
             source = opened.enter_context(connect(config.MEMORY))
             copy_file.load(os.path.expanduser(named.parsed.place), source, target, output)
+            for overlay in options.overlays:
+                copy_file.merge(os.path.expanduser(overlay), source, output)
             if options.strict and output.doubt is not None:
                 output.warning("nothing was changed, because --strict treats warnings about the file as errors")
                 return exits.FAILED
@@ -105,8 +117,8 @@ def _erasure_time(source: Client) -> int:
 
 def _open_target(access: Access, options: Arguments, output: Output, opened: ExitStack) -> Client:
     parsed = access.target.parsed
-    if access.target.is_new and options.if_revision:
-        message = f"there is no store in {parsed.place}, so it has no revision {options.if_revision}"
+    if access.target.is_new and (revision := copy_guard.revision_in(options.if_revision or "0")):
+        message = f"there is no store in {parsed.place}, so it has no revision {revision}"
         raise errors.error(errors.NOT_READY, message, hint="check the target, and review the copy with --dry-run")
     if access.target.is_new and options.dry_run:
         output.info(f"NOTICE: there is no store in {parsed.place} yet")
@@ -174,14 +186,15 @@ class Command:
         """Copy all pairs, compare both sides, and return the exit code."""
         if self._options.all and target.foreign is not None:
             raise Misuse("--all is not supported when the target is Redis; copy each namespace separately")
-        if self._options.strict and target.foreign is not None:
-            raise Misuse("--strict is not supported when the target is Redis, which cannot roll back")
         if self._options.if_revision is not None and target.foreign is not None:
             raise Misuse("--if-revision is not supported when the target is Redis, which has no revisions")
+        if needs_one_commit(self._options) and target.foreign is not None:
+            reason = one_commit_reason(self._options)
+            raise Misuse(f"{reason} is not supported when the target is Redis, which cannot roll back")
         # read the revision first, so that a change during the dry run counts as a later one
         revision = undo.revision_now(target) if self._options.dry_run and target.foreign is None else None
         self._add(target)
-        if self._left_out:
+        if self._left_out and not self._options.prefix:
             names = ", ".join(self._left_out)
             self._output.warning(
                 f"copying only {self._source.namespace} and skipping {names}; use --all to copy everything"
@@ -231,16 +244,15 @@ class Command:
             output.warning(f"these views are missing or different in the target: {listed(views)}")
             is_equal = False
         if revision is not None:
-            output.info(
-                f"the target is at revision {revision}; to guard against later changes: --if-revision {revision}"
-            )
+            guard = self._guard(revision)
+            output.info(f"to apply exactly these changes, replace --dry-run with --if-revision {guard}")
         if any(copy.previewed.rejected for copy in copies):
             return exits.FAILED
         return exits.DIFFERENT if self._options.exit_code and not is_equal else exits.FINE
 
     def _copy_strictly(self, target: Client) -> int:
         is_guarded = self._options.if_revision is not None
-        option = "--if-revision" if is_guarded else "--strict"
+        option = one_commit_reason(self._options)
         try:
             work = partial(self._verified_copy, target)
             passes = in_one_commit(self._source, target, work, bool, is_guarded=is_guarded)
@@ -266,6 +278,8 @@ class Command:
         self._create()
         first = self._write()
         for copy, one in first.items():
+            if copy.previewed.redis_digest not in (b"", one.redis_digest):
+                raise copy_guard.changed_since_review()
             if one.rejected:
                 warning(f"{_were(one.rejected, copy.noun)} rejected, such as {one.reason}; see {copy.rejected}")
                 return None
@@ -278,14 +292,43 @@ class Command:
         return (first, last) if has_views and all(verdicts) else None
 
     def _check_unchanged(self, target: Client) -> None:
-        """With --if-revision, raise an error if anything that the copy would replace has changed since then."""
-        if self._options.if_revision is None:
+        """With --if-revision, raise an error unless the copy would make the changes that were reviewed."""
+        guard = self._options.if_revision
+        if guard is None:
             return
+        revision = copy_guard.revision_in(guard)
+        if not copy_guard.has_digest(guard):
+            self._check_target(target, revision)
+            return
+        try:
+            with recoverable(target):
+                self._check_target(target, revision)
+        except Error as e:
+            if e.sqlstate != errors.COMPACTED or not self._matches(guard):  # the digest needs no history
+                raise
+            return
+        if not self._matches(guard):
+            raise copy_guard.changed_since_review()
+
+    def _matches(self, guard: str) -> bool:
+        for copy in self._copies.values():
+            deque(copy.preview(tries=False), maxlen=0)
+        return self._guard(copy_guard.revision_in(guard)) == guard
+
+    def _guard(self, revision: int) -> str:
+        """Return the value for --if-revision. Call this after the previews."""
+        reviewed = [self._copies[name].reviewed() for name in sorted(self._copies)]
+        if self._options.all and self._source.foreign is None:
+            views = sorted(views_of(self._source, copy_views.KINDS))
+            reviewed += [(name, Description.of_namespace(self._source, ast.Name(name))) for name in views]
+        return copy_guard.guard_of(reviewed, revision)
+
+    def _check_target(self, target: Client, revision: int) -> None:
         has_views = self._options.all and self._source.foreign is None
         views = views_of(self._source, copy_views.KINDS) if has_views else []
         names = [copy.target_name for copy in self._copies.values()]
         materialized = set(views).difference(views_of(self._source)) if views else set()
-        copy_guard.check_unchanged(target, self._options.if_revision, names, views, materialized)
+        copy_guard.check_unchanged(target, revision, names, views, materialized, self._options.prefix)
 
     def _pass(self, target: Client) -> Passes:
         """Make the pairs of all namespaces equal; with --replace, in one commit if possible."""

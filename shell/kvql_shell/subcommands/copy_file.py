@@ -1,11 +1,12 @@
-"""Read a file as the source of ``kvql copy``: import it into a store in memory, whole or not at all."""
+"""Read files as the source of ``kvql copy``: import them into a store in memory, whole or not at all."""
 
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import Any
 
 from kvql import ast
-from kvql.client import Client
+from kvql.client import Client, connect
 from kvql.errors import KEY_EXISTS, Error
 from kvql.files import formats
 from kvql.files.definitions import creation
@@ -15,7 +16,10 @@ from kvql.files.importing import import_keyed
 from kvql.files.source import Source
 from kvql.files.text import preview
 from kvql.protocol import phrases
+from kvql.values import Json
+from kvql.values.json_text import is_object
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
+from kvql_shell import config
 from kvql_shell.display.output import Output
 from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
@@ -48,6 +52,25 @@ def load(path: str, memory: Client, target: Client | None, output: Output) -> No
         raise Misuse(f"{path} has no keys, so its rows cannot be compared; give it a column named key, or use IMPORT")
     for notice in report.result.notices:
         output.notice(notice)
+
+
+def merge(path: str, memory: Client, output: Output) -> None:
+    """Add the pairs of another file. Objects are merged field by field, and other values replace earlier ones."""
+    if copy_definition.described(memory).fields:
+        raise Misuse(f"{memory.namespace} is a table; files can only be merged into a namespace without columns")
+    earlier = {row[0]: row[1] for row in memory.run(ast.ShowData()).rows}
+    with connect(config.MEMORY) as overlay:
+        load(path, overlay, None, output)
+        for key, value, *_ in overlay.run(ast.ShowData()).rows:
+            if is_object(value) and is_object(earlier.get(key)):
+                value = Json.dump(_merged(earlier[key].load(), value.load()))
+            memory.run(ast.Upsert((ast.Pair(ast.Literal(key), ast.Literal(value)),)))
+
+
+def _merged(earlier: Any, later: Any) -> Any:
+    if type(earlier) is not dict or type(later) is not dict:
+        return later
+    return earlier | {name: _merged(earlier.get(name), value) for name, value in later.items()}
 
 
 def definition(memory: Client) -> Definition:

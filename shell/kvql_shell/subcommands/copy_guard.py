@@ -1,4 +1,7 @@
-"""Check ``kvql copy --if-revision``: the target must still be as it was when the copy was reviewed.
+"""Check ``kvql copy --if-revision``: the copy must make exactly the changes that its dry run has shown.
+
+The dry run prints a *guard*, which is a digest of the differences followed by the target's revision. The digest covers
+both sides, and the revision lets an error name the target's changes. A plain revision number only guards the target.
 
 The check runs in the copy's own transaction, and reads each namespace in full. So if somebody writes between the check
 and the commit, the commit conflicts, and the check in the next attempt finds the change.
@@ -7,6 +10,7 @@ and the commit, the commit conflicts, and the check in the next attempt finds th
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+from hashlib import blake2b, scrypt
 from itertools import groupby
 from typing import TYPE_CHECKING, Final
 
@@ -24,18 +28,45 @@ from kvql_shell.subcommands.key_sample import KeySample
 if TYPE_CHECKING:
     from kvql.client import Client
 
-_HINT: Final = (
-    "nothing was changed; run the copy with --dry-run to review it again, and use the revision that it prints"
-)
+_HINT: Final = "nothing was changed; run the copy with --dry-run to review it again, and use the value that it prints"
+_DIGEST_DIGITS: Final = 20
+"""More than a revision number has. A guard only contains digits, so that scripts can treat it as one number."""
+
+
+def guard_of(reviewed: object, revision: int) -> str:
+    """Return the value for ``--if-revision``. It ends up in logs, so a slow hash protects any secrets."""
+    quick = blake2b(repr(reviewed).encode()).digest()
+    number = int.from_bytes(scrypt(quick, salt=b"kvql copy %d" % revision, n=1 << 13, r=8, p=1, dklen=16))
+    smallest = 10 ** (_DIGEST_DIGITS - 1)
+    return f"{smallest + number % (9 * smallest)}{revision}"
+
+
+def has_digest(guard: str) -> bool:
+    return len(guard) > _DIGEST_DIGITS
+
+
+def revision_in(guard: str) -> int:
+    return int(guard[_DIGEST_DIGITS:] if has_digest(guard) else guard)
+
+
+def changed_since_review() -> Error:
+    message = "the copy no longer matches its dry run: the source or the options have changed since then"
+    return errors.error(errors.NOT_READY, message, hint=_HINT)
 
 
 def check_unchanged(
-    target: Client, revision: int, names: Sequence[str], views: Collection[str], materialized: Collection[str] = ()
+    target: Client,
+    revision: int,
+    names: Sequence[str],
+    views: Collection[str],
+    materialized: Collection[str] = (),
+    prefix: str = "",
 ) -> None:
     """Raise an error that lists the changes to these namespaces and views since ``revision``, if there are any.
 
     Also raise an error if the history no longer reaches back that far, because nothing can be proven then.
-    ``materialized`` names those of the views that PURGE can erase, as it does tables.
+    ``materialized`` names those of the views that PURGE can erase, as it does tables. Only the keys that start
+    with ``prefix`` are compared.
     """
     newest = revision_now(target)
     if revision > newest:
@@ -63,7 +94,7 @@ def check_unchanged(
     for name in names:
         # a namespace that came or went has no earlier state to compare with
         if name in existing and changed.get(name, "altered") == "altered":
-            keys = _changed_keys(target, revision, name)
+            keys = _changed_keys(target, revision, name, prefix)
             if keys.total:
                 lines.append(f"changed keys in {name}: {keys.listed()}")
     if lines:
@@ -104,11 +135,11 @@ def _is_unrelated_rename(new_name: str, statements: str, guarded: Collection[str
     return own_name(new_name).lower() in new_names
 
 
-def _changed_keys(target: Client, revision: int, name: str) -> KeySample:
+def _changed_keys(target: Client, revision: int, name: str, prefix: str) -> KeySample:
     then = ast.DiffState(ast.Name(name), ast.AsOf(revision=ast.Literal(revision)))
     try:
         rows = target.run(ast.ShowDiff(then, verbose=True)).rows
-        keys = (key for _, _, key, *_ in rows if key is not None)
+        keys = (key for _, _, key, *_ in rows if key is not None and key.startswith(prefix))
         return KeySample.of(key for key, _ in groupby(keys))  # a key has one row for each changed field
     except Error as e:
         if e.sqlstate != errors.COMPACTED:

@@ -6,6 +6,7 @@ import os
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack
+from dataclasses import replace
 
 from kvql import ast
 from kvql.client import Client, connect
@@ -15,6 +16,7 @@ from kvql.files.host import namespaces
 from kvql.language.names import listed, sql_table
 from kvql.language.namespace_options import SECRET
 from kvql.values.differences import HIDDEN
+from kvql.values.texts import quote
 from kvql_shell import config
 from kvql_shell.arguments import Arguments
 from kvql_shell.display.output import Output
@@ -27,7 +29,18 @@ from kvql_shell.subcommands.copying import Copy, Pass, has_pairs
 
 def needs_one_commit(options: Arguments) -> bool:
     """Return whether all pairs and definitions must be committed together, or not at all."""
-    return options.strict or options.if_revision is not None
+    return bool(one_commit_reason(options))
+
+
+def one_commit_reason(options: Arguments) -> str:
+    """Return the part of the command line that asks for one commit, or an empty string."""
+    reasons = {
+        "--if-revision": options.if_revision is not None,
+        "--strict": options.strict,
+        "--prefix": options.prefix,
+        "a merge of files": options.overlays,
+    }
+    return next((reason for reason, applies in reasons.items() if applies), "")
 
 
 class NamespaceCopy:
@@ -54,6 +67,8 @@ class NamespaceCopy:
         self._is_new = not exists
         self._had_pairs = exists and has_pairs(target)
         self._is_target_secret = exists and SECRET in copy_definition.described(target).options
+        if options.prefix and self._had_pairs:  # an index or a constraint would affect the other keys, too
+            self._has_definition = False
         self._copy: Copy | None = None
         self._since = 0
         self.previewed = Pass(0, 0, 0, 0, Counter())
@@ -68,20 +83,28 @@ class NamespaceCopy:
         self._use()
         if SECRET in self._definition.options and not (self._is_new or self._is_target_secret):
             self._refuse_plain_target()
-        if not self._had_pairs:
-            return
         source, target = self._names
-        if not self._options.replace:
+        prefix = self._options.prefix
+        what = "the file" if self._is_file else f"source {self._kind} {source}"
+        if prefix and not (self._options.allow_empty or has_pairs(self._source, prefix)):
             raise Misuse(
-                f"{self._kind} {target} is not empty; "
-                f"use --replace to overwrite it and delete any {self.noun}s that are not in the source"
+                f"{what} has no keys that start with {quote(prefix)}, so nothing was changed\n"
+                "to delete the target's keys with this prefix, add --allow-empty"
+            )
+        if not self._had_pairs or (prefix and not has_pairs(self._target, prefix)):
+            return
+        if not self._options.replace:
+            state = f"already has keys that start with {quote(prefix)}" if prefix else "is not empty"
+            raise Misuse(
+                f"{self._kind} {target} {state}; use --replace to overwrite {'them' if prefix else 'it'} "
+                f"and delete any {self.noun}s that are not in the source"
             )
         if not (self._options.allow_empty or has_pairs(self._source)):
-            what = "the file" if self._is_file else f"source {self._kind} {source}"
             raise Misuse(
                 f"{what} is empty, so nothing was changed{hint}\n"
                 f"to delete all {self.noun}s of {self._kind} {target} in the target, add --allow-empty"
             )
+        self._copy_to(self._target, None).check_deletions()
 
     def _refuse_plain_target(self) -> None:
         source, target = self._names
@@ -95,12 +118,20 @@ class NamespaceCopy:
         self._use()
         if self._copy is None or needs_one_commit(self._options):
             widens = self._source.foreign is None
-            copy_definition.create(self._target, self._definition, widens=widens, exists=self._had_pairs)
+            copy_definition.create(self._target, self._definition, widens=widens, has_pairs=self._had_pairs)
             self._since = undo.revision_now(self._target)
             self._copy = self._copy_to(self._target, self.rejected)
 
     def _copy_to(self, target: Client, rejected: str | None) -> Copy:
-        return Copy(self._source, target, rejected, allow_empty=self._options.allow_empty, is_file=self._is_file)
+        options = self._options
+        return Copy(
+            self._source,
+            target,
+            rejected,
+            allow_empty=options.allow_empty,
+            is_file=self._is_file,
+            prefix=options.prefix,
+        )
 
     def run(self, *, spares: bool, postpones: bool) -> Pass:
         assert self._copy is not None, "create comes first"
@@ -114,7 +145,7 @@ class NamespaceCopy:
         self._use()
         return self._copy_to(self._target, None).count_changes()
 
-    def preview(self) -> Iterator[Row]:
+    def preview(self, *, tries: bool = True) -> Iterator[Row]:
         """Yield the rows of SHOW DIFF from the target to the source, and then set ``previewed``."""
         self._use()
         written = 0
@@ -125,7 +156,7 @@ class NamespaceCopy:
                 target = opened.enter_context(connect(config.MEMORY))
                 target.run(ast.CreateNamespace(ast.Name(target.namespace)))
             copy = self._copy_to(target, None)
-            for key, pair, found in copy.preview(opened.enter_context(copy.planned())):
+            for key, pair, found in copy.preview(opened.enter_context(copy.planned()), tries=tries):
                 rows = [one.row(self._names[1], key) for one in found]
                 is_collection = pair is not None and bool(pair.collection)
                 yield from self._displayed(rows, is_collection=is_collection)
@@ -154,6 +185,21 @@ class NamespaceCopy:
                     *[None if one is None else HIDDEN for one in values],
                 )
 
+    def reviewed(self) -> object:
+        """Return everything that a review of this copy relies on. Call this after ``preview``."""
+        self._use()
+        wanted = self._definition.description if self._has_definition else None
+        if wanted is not None:
+            wanted = replace(
+                wanted, options={} if self._had_pairs else wanted.options, has_collections=False, readers=()
+            )
+        found = (
+            None
+            if self._is_new
+            else replace(copy_definition.described(self._target), has_collections=False, readers=())
+        )
+        return self.target_name, self._options.prefix, self.previewed.differences_digest, wanted, found
+
     def preview_definition(self, output: Output) -> bool:
         """Name the parts of the definition that the target lacks, and return whether it has all."""
         self._use()
@@ -164,6 +210,9 @@ class NamespaceCopy:
         options = []
         if self._has_definition and self._target.foreign is None:
             options = comparison.other_options(self._definition, copy_definition.of(self._target))
+        if options and self._had_pairs:
+            output.info(f"NOTICE: {self._kind} {name} has data, so it would not get the source's {listed(options)}")
+            options = []
         if options:
             output.warning(f"{self._kind} {name} differs between the source and the target: {listed(options)}")
         return self.compare_definitions(output) and not options
@@ -183,7 +232,8 @@ class NamespaceCopy:
     def finish(self, output: Output) -> None:
         """Give the target its foreign keys and comments."""
         self._use()
-        copy_definition.finish(self._target, self._definition, output)
+        if self._has_definition:
+            copy_definition.finish(self._target, self._definition, output)
 
     def compare_definitions(self, output: Output) -> bool:
         """Return whether the target has an equal of each field, constraint and index. Name all differences."""

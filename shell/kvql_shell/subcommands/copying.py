@@ -10,11 +10,13 @@ that would arrive with other content is rejected.
 from __future__ import annotations
 
 import heapq
+import shlex
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
+from hashlib import blake2b
 from itertools import chain, islice
 from operator import itemgetter
 from pathlib import Path
@@ -28,9 +30,11 @@ from kvql.files import json_columns, members
 from kvql.files.nulls import with_nulls
 from kvql.files.pages import Origin
 from kvql.files.rejected import Rejected
+from kvql.language.names import prefix_pattern
 from kvql.node import changed
 from kvql.values import Json, encoded_size, from_micros, to_micros
 from kvql.values.differences import ABSENT, Difference, differ, differences, is_identical
+from kvql.values.texts import quote
 from kvql_shell.display.progress import Progress
 from kvql_shell.subcommands import copy_collections, copy_definition
 from kvql_shell.subcommands.copy_transactions import atomically, exceeds_row_limit, recoverable
@@ -104,6 +108,10 @@ class Pass(NamedTuple):
     """Whether deletions must wait for those in other tables."""
     overwritten_keys: KeySample = KeySample()
     deleted_keys: KeySample = KeySample()
+    differences_digest: bytes = b""
+    """For a dry run, a hash of the real values in its differences."""
+    redis_digest: bytes = b""
+    """A hash of the pairs that were read from a Redis, which has no snapshots."""
 
     def after(self, earlier: Pass) -> Pass:
         """Return this pass with the changes of an earlier one."""
@@ -118,8 +126,9 @@ class Pass(NamedTuple):
 class _Side:
     """The source or the target. Keys are bytes here, because a Redis and KVQL have different texts for some."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, prefix: str) -> None:
         self.client = client
+        self._prefix = prefix
         self.redis: RedisStore | None = client.foreign
         found = copy_definition.described(client)
         self.description = found
@@ -154,7 +163,7 @@ class _Side:
         return self.client.run(changed(select, where=self.among(keys))).rows
 
     def pages(self) -> Iterator[list[bytes]]:
-        return (list(map(self._key, page)) for page in _pages(self.client))
+        return (list(map(self._key, page)) for page in _pages(self.client, self._prefix))
 
     def existing(self, keys: Sequence[bytes]) -> set[bytes]:
         return {self._key(key) for (key,) in self._rows(self._keys, keys)}
@@ -205,11 +214,22 @@ class Copy:
     """Copies the pairs of one client's namespace to that of another."""
 
     def __init__(
-        self, source: Client, target: Client, rejected: str | None, *, allow_empty: bool = False, is_file: bool = False
+        self,
+        source: Client,
+        target: Client,
+        rejected: str | None,
+        *,
+        allow_empty: bool = False,
+        is_file: bool = False,
+        prefix: str = "",
     ) -> None:
-        """Pairs that cannot be copied are written to the file ``rejected``, with the reason."""
-        self._source = _Side(source)
-        self._target = _Side(target)
+        """Pairs that cannot be copied are written to the file ``rejected``, with the reason.
+
+        Only the keys that start with ``prefix`` are compared, on both sides.
+        """
+        self._source = _Side(source, prefix)
+        self._target = _Side(target, prefix)
+        self._prefix = prefix
         self._path = rejected
         self._allow_empty = allow_empty
         self._is_file = is_file
@@ -227,6 +247,8 @@ class Copy:
         self._is_kept = False
         self._overwritten_keys = KeySample()
         self._deleted_keys = KeySample()
+        self._differences_hash = blake2b()
+        self._redis_hash = blake2b()
 
     def run(self, *, spares: bool = False, postpones: bool = False) -> Pass:
         """Make one pass. With ``spares``, delete nothing if a pair is rejected. With ``postpones``, a foreign key that
@@ -253,6 +275,8 @@ class Copy:
         self._pairs = 0
         self._overwritten_keys = KeySample()
         self._deleted_keys = KeySample()
+        self._differences_hash = blake2b()
+        self._redis_hash = blake2b()
         with Rejected(self._path) as self._rejected:
             if self._target.client.transaction_state == "none":
                 yield Plan(self._writes(), self._deletions())
@@ -276,7 +300,12 @@ class Copy:
         first = self._rejected.first
         reason = "" if first is None else f"{first[0].text}: {first[1].message}"
         counts = Pass(self._pairs, written, deleted, self._rejected.count, +self._converted, self._is_kept, reason)
-        return counts._replace(overwritten_keys=self._overwritten_keys, deleted_keys=self._deleted_keys)
+        return counts._replace(
+            overwritten_keys=self._overwritten_keys,
+            deleted_keys=self._deleted_keys,
+            differences_digest=self._differences_hash.digest(),
+            redis_digest=self._redis_hash.digest(),
+        )
 
     def _sample(self, keys: Iterable[bytes]) -> KeySample:
         return KeySample.of(self._target.text(key) or "" for key in keys)
@@ -284,7 +313,7 @@ class Copy:
     # ── comparing ─────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _writes(self) -> Iterator[list[_Write]]:
-        is_empty = not has_pairs(self._target.client)
+        is_empty = not has_pairs(self._target.client, self._prefix)
         progress = Progress(shown=sys.stderr.isatty())
         for keys in self._source.pages():
             while keys:
@@ -292,6 +321,9 @@ class Copy:
                 here = self._source.pairs(some, as_bytes=self._target.redis is not None)
                 there = {} if is_empty else self._target.pairs(list(here), as_bytes=True)
                 self._pairs += len(here)
+                if self._source.redis is not None:
+                    for key, one in here.items():
+                        self._redis_hash.update(repr((key, one if isinstance(one, str) else one.value)).encode())
                 yield self._different(here, there)
                 progress.step(len(some))
                 size = 1 + sum([pair.size for pair in here.values() if isinstance(pair, Pair)])
@@ -300,10 +332,25 @@ class Copy:
 
     def _deletions(self) -> Iterator[list[bytes]]:
         """Yield the keys of the target that the source does not have. Read ``_writes`` first."""
-        self._is_kept = not (self._pairs or self._allow_empty) and has_pairs(self._target.client)
+        self._is_kept = not (self._pairs or self._allow_empty) and has_pairs(self._target.client, self._prefix)
         for keys in () if self._is_kept else self._target.pages():
             if gone := set(keys) - self._source.existing(keys):
                 yield sorted(gone)
+
+    def check_deletions(self) -> None:
+        """Refuse to delete a key of the target if the user isn't allowed to see whether the source has it."""
+        readable = self._source.description.readable_prefixes
+        if self._prefix.startswith(readable):
+            return
+        for keys in self._target.pages():
+            for key in filter(None, map(self._target.text, keys)):
+                if not key.startswith(readable):
+                    raise errors.error(
+                        errors.PERMISSION_DENIED,
+                        f"the copy would delete key {quote(key)}, which you are not allowed to read in the source",
+                        hint=f"nothing was changed; limit the copy with --prefix {shlex.quote(readable[0])}, "
+                        "or ask for the privilege to read the whole source",
+                    )
 
     def _different(self, here: dict[bytes, Pair | str], there: dict[bytes, Pair | str]) -> list[_Write]:
         writes = []
@@ -435,12 +482,29 @@ class Copy:
 
     # ── the dry run ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def preview(self, plan: Plan) -> Iterator[tuple[str, Pair | None, Iterable[Difference]]]:
-        """Yield each key of a plan in order, with its new pair and its differences."""
-        with spooled(map(self._tried, plan.writes)) as pages:
+    def preview(self, plan: Plan, *, tries: bool = True) -> Iterator[tuple[str, Pair | None, Iterable[Difference]]]:
+        """Yield each key of a plan in order, with its new pair and its differences.
+
+        With ``tries``, also check the rows against the target's rules, which can't be done inside a transaction.
+        """
+        with spooled(map(self._tried, plan.writes) if tries else plan.writes) as pages:
             written = ((one.pair.key, one.pair, one.other) for one in chain.from_iterable(pages))
             for key, pair, other in heapq.merge(written, self._deleted(plan), key=itemgetter(0)):
+                self._hash_difference(key, pair, other)
                 yield self._target.text(key) or "", pair, self._differences(pair, other)
+
+    def _hash_difference(self, key: bytes, pair: Pair | None, other: Pair | None) -> None:
+        update = self._differences_hash.update
+        update(repr(key).encode())
+        for side, one in ((self._source, pair), (self._target, other)):
+            if one is None:
+                update(b"absent")
+                continue
+            # a Redis only returns the time that is left, so its expiry times vary a little
+            expiry = one.expires_at if self._source.redis is None else one.expires_at is None
+            update(repr((one.collection, one.value, expiry)).encode())
+            if one.collection:
+                update(str(copy_collections.digest(side.rows_of(one)[0])).encode())
 
     def _tried(self, writes: list[_Write]) -> list[_Write]:
         """Reject the rows that break a rule of the target's columns."""
@@ -489,8 +553,12 @@ def _shown(pair: Pair | None) -> Any:
     return Json.dump({"collection": pair.collection.lower()}) if pair.collection and pair.value is None else pair.value
 
 
-def has_pairs(client: Client) -> bool:
-    return bool(list(client.run("SHOW KEYS LIMIT 1").rows))
+def has_pairs(client: Client, prefix: str = "") -> bool:
+    return bool(list(client.run(changed(_show_keys(prefix), limit=ast.Literal(1))).rows))
+
+
+def _show_keys(prefix: str) -> ast.ShowKeys:
+    return ast.ShowKeys(pattern=ast.Literal(prefix_pattern(prefix)) if prefix else None)
 
 
 def _expire_together(one: Pair, other: Pair) -> bool:
@@ -527,9 +595,9 @@ def _refused(reason: str) -> Error:
     return errors.error(errors.NOT_SUPPORTED, reason)
 
 
-def _pages(client: Client) -> Iterator[list[str]]:
-    """Yield all keys of a namespace."""
-    keys = (row[0] for row in client.run("SHOW KEYS").rows)
+def _pages(client: Client, prefix: str) -> Iterator[list[str]]:
+    """Yield the keys of a namespace that start with ``prefix``."""
+    keys = (row[0] for row in client.run(_show_keys(prefix)).rows)
     with spooled(iter(lambda: list(islice(keys, PAGE)), [])) as pages:
         yield from pages
 

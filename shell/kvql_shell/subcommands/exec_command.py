@@ -7,7 +7,6 @@ Without ``--restart``, the program replaces this process, so its signals and its
 from __future__ import annotations
 
 import os
-import re
 import signal
 import sys
 import warnings
@@ -16,6 +15,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Any, Protocol
 
 from kvql import ast, errors
+from kvql.language.names import prefix_pattern
 from kvql.values import Json
 from kvql_shell import config, exits
 from kvql_shell.exits import Misuse
@@ -44,7 +44,7 @@ class _Queried:
     def __init__(self, session: Session, prefix: str) -> None:
         self._session = session
         self.namespace = session.client.namespace
-        self._statement = ast.ShowData(pattern=ast.Literal(re.sub(r"[%_\\]", r"\\\g<0>", prefix) + "%"))
+        self._statement = ast.ShowData(pattern=ast.Literal(prefix_pattern(prefix)))
 
     def read(self) -> Pairs:
         return [(row[0], row[1]) for row in self._session.client.run(self._statement).rows]

@@ -14,7 +14,7 @@ from kvql_shell.subcommands.key_sample import KEYS_MAX
 from kvql import ast, errors
 from kvql.client import connect
 from kvql.result import WarningNotice
-from tests.servers import PASSWORD
+from tests.servers import PASSWORD, PASSWORDS
 from tests.shell.subcommands.test_copy_command import ask
 
 RELEASE = ("new.json", "./prod", "--replace")
@@ -322,3 +322,110 @@ def test_a_change_just_before_the_commit_is_not_lost(copy, server, monkeypatch, 
         code, _, said = copy(*words, "--if-revision", revision)
         assert (code, list(other.run("GET currency").rows)) == (3, [("currency", "CHF")])
     assert f"changed keys in guarded_{key}: {key}" in said
+
+
+STAGING = """PUT 'web/a' 1, 'web/doc' {"n": 1}, 'web/same' 1, 'api/a' 1"""
+PROMOTION = ("./staging", "./prod", "--replace", "--prefix", "web/")
+
+
+@pytest.fixture
+def stages(copy):
+    ask("./staging", STAGING, "PUSH 'web/list' 1, 2")
+    ask("./prod", "PUT 'web/a' 0, 'web/old' 0, 'web/same' 1, 'web_x' 0, 'api/a' 0")
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        ["UPSERT 'web/a' '1'"],
+        ["UPSERT 'web/same' 2"],
+        ["DELETE 'web/same'"],
+        ["PUT 'web/old' 0"],
+        ["EXPIRE 'web/doc' 1h"],
+        ["POP 'web/list'", "PUSH 'web/list' 1"],
+    ],
+)
+def test_a_change_to_the_source_stops_the_copy(copy, stages, change):
+    guard = review(copy, *PROMOTION)
+    before = history()
+    ask("./staging", *change)
+    code, _, said = copy(*PROMOTION, "--if-revision", guard)
+    assert (code, history(), "no longer matches its dry run" in said) == (3, before, True)
+
+
+def test_the_guard_covers_the_definitions_and_the_options_of_the_command(copy, stages):
+    guard = review(copy, *PROMOTION)
+    assert copy(*PROMOTION[:3], "--if-revision", guard)[0] == 3
+    guard = review(copy, *PROMOTION[:3])
+    ask("./staging", "CREATE INDEX ON main (n)")
+    assert copy(*PROMOTION[:3], "--if-revision", guard)[0] == 3
+
+
+@pytest.mark.parametrize("history_option", ["1h", "0s"])
+def test_a_prefix_leaves_the_rest_alone(copy, stages, history_option):
+    ask("./prod", f"ALTER NAMESPACE main SET (history = '{history_option}')")
+    guard = review(copy, *PROMOTION)
+    ask("./staging", "UPSERT 'api/a' 2", "ALTER NAMESPACE main SET (max_keys = 9)", "CREATE INDEX ON main (n)")
+    ask("./prod", "UPSERT 'api/a' 5")
+    before = ask("./prod", "SHOW DATA")
+    definition = ask("./prod", "SHOW CREATE TABLE main")
+    code, _, said = copy(*PROMOTION, "--if-revision", guard)
+    assert (code, ask("./prod", "SHOW CREATE TABLE main")) == (0, definition)
+    assert ask("./prod", "SHOW DATA") == [("api/a", 5), *ask("./staging", "SHOW DATA LIKE 'web/%'"), ("web_x", 0)]
+    if history_option != "0s":
+        assert ask("./prod", re.search(r"RESTORE REVISION \d+;", said)[0], "SHOW DATA") == before
+
+
+@pytest.mark.parametrize(
+    ("options", "code", "words"),
+    [
+        ("--prefix web/", 1, "already has keys that start with 'web/'"),
+        ("--prefix wbe/ --replace", 1, "has no keys that start with 'wbe/'"),
+        ("--prefix web/ --all", 1, "cannot be combined"),
+        ("--prefix web/d", 0, "1 written, 0 deleted"),
+        ("--prefix web_ --replace --allow-empty", 0, "deleted: web_x\n"),
+    ],
+)
+def test_what_a_prefix_requires(copy, stages, options, code, words):
+    outcome = copy("./staging", "./prod", *options.split())
+    assert (outcome[0], words in outcome[2]) == (code, True)
+
+
+def test_a_target_with_data_keeps_its_options(copy, prod):
+    ask("./staging", "PUT a 1", "ALTER NAMESPACE main SET (default_ttl = '1d', keys = 'text', max_value_bytes = '2MB')")
+    before = ask("./prod", "SHOW CREATE TABLE main")
+    assert copy("./staging", "./prod", "--replace")[0] == 0
+    assert ask("./prod", "SHOW CREATE TABLE main") == before
+    assert copy("./staging", "./prod", "--replace", "--dry-run", "--exit-code")[0] == 0
+
+
+def test_files_are_merged_recursively(copy, prod):
+    Path("base.json").write_text(
+        '{"db": {"pool": {"min": 1, "max": 1.50}, "hosts": [1, 2], "tls": true}, "a": {"b": 1}}'
+    )
+    Path("prod.toml").write_text("a = 2\n[db]\nhosts = [3]\npool.min = 5\n")
+    Path("empty.toml").write_text("# nothing yet\n")
+    words = ("base.json", "--replace", "prod.toml", "empty.toml", "./prod")
+    guard = review(copy, *words)
+    Path("empty.toml").write_text("a = 3\n")
+    assert copy(*words, "--if-revision", guard)[0] == 3
+    Path("empty.toml").write_text("# only the comment has changed\n")
+    before = len(history())
+    assert (copy(*words, "--if-revision", guard)[0], len(history())) == (0, before + 1)
+    merged = '{"pool": {"min": 5, "max": 1.50}, "hosts": [3], "tls": true}'
+    assert ask("./prod", "SELECT key, value::text") == [("a", "2"), ("db", merged)]
+    assert "./prod is not a file" in copy("base.json", "./prod", "./other")[2]
+
+
+@pytest.mark.long
+def test_keys_that_are_hidden_in_the_source_are_not_deleted(copy, stages, server, monkeypatch):
+    monkeypatch.setenv("KVQL_PASSWORD", PASSWORDS["user"])
+    monkeypatch.setenv("KVQL_CA", str(server.ca))
+    with server.connect("staging") as admin:
+        admin.executescript(f"{STAGING}; GRANT READ ON NAMESPACE staging WHERE KEY LIKE 'web/%' TO user")
+    words = (f"kvql://user@localhost:{server.port}/staging", "./prod", "--replace")
+    before = history()
+    code, _, said = copy(*words)
+    assert (code, history(), "--prefix web/" in said) == (3, before, True)
+    assert copy(*words, "--prefix", "web/")[0] == 0
+    assert ask("./prod", "GET 'api/a', 'web/a'") == [("api/a", 0), ("web/a", 1)]

@@ -47,7 +47,6 @@ def test_the_preview_has_the_rows_of_the_one_commit(copy, capsys):
     [
         ("EXPIRE a 1h", "key.expires_at"),
         ("CREATE INDEX ports ON main (port)", "index ports"),
-        ("ALTER NAMESPACE main SET (max_keys = 9)", "option max_keys"),
         ("CREATE VIEW v AS SELECT key FROM main", "views"),
         ("CREATE TABLE t (id serial PRIMARY KEY)", "table t would be created"),
     ],

@@ -138,6 +138,8 @@ async def describe(transaction: Transaction, call: Call) -> Result:
     rows += [("comment", column, text) for column, text in comments if text]
     if command.as_declared:
         rows += _as_declared(name, record, tables)
+        if (reach := transaction.reach(name)) is not None and reach.reads is not None:
+            rows += [("readable prefix", prefix, "") for prefix, _ in reach.reads.ranges]
     if record.view is None:
         rows += [("setting", option, display_option(option, value)) for option, value in sorted(record.options.items())]
         rows += await field_sampling.contents(transaction, call, name, is_secret=record.is_secret)
