@@ -107,9 +107,10 @@ class Connection(AsyncConnection):
 
     def watch(
         self,
-        statement: str | ast.Statement,
+        statement: str | ast.Statement = "WATCH",
         parameters: Given = None,
         *,
+        prefix: str = "",
         timeout: float | None = None,
         after: str | None = None,
         progress: bool | float = False,
@@ -120,6 +121,7 @@ class Connection(AsyncConnection):
         The arguments are the same as for ``kvql.Connection.watch``. The watch starts when you await it, enter it with
         ``async with``, or ask for its first event.
         """
+        statement = self._client.watching_prefix(statement, prefix)
         events = self._client.watch(statement, parameters, after, progress=progress, end_on_grant=end_on_grant)
         return Watch(events, timeout)
 

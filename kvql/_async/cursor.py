@@ -167,7 +167,7 @@ class AsyncCursor:
 
     async def execute(
         self,
-        statement: str | ast.Statement,
+        statement: str | ast.Statement | Sequence[ast.Statement],
         parameters: Given = None,
         *,
         timeout: float | None = None,

@@ -1,7 +1,7 @@
 """Made by tools/make_grammar.py from the comments in grammar/kvql.lark. Never edit."""
 # rule: (its forms, one a line; what it does; an example)
 STATEMENTS = {
-    'put': ('PUT k v [, k2 v2 …] [TTL 60s]', 'Insert one or more pairs. If any of the keys is already in use, nothing is inserted and you get the error "key already exists". Add a TTL (time to live) to make the pairs expire after that duration.', 'PUT apples 5, pears 7;'),
+    'put': ('PUT k v [, k2 v2 …] [TTL 60s] [ON CONFLICT DO NOTHING]', 'Insert one or more pairs. If any of the keys is already in use, nothing is inserted and you get the error "key already exists". Add a TTL (time to live) to make the pairs expire after that duration. With ON CONFLICT DO NOTHING, existing keys are skipped and the other pairs are inserted.', 'PUT apples 5, pears 7;'),
     'upsert': ('UPSERT k v [, k2 v2 …] [TTL 60s]', "Insert pairs, replacing any that already exist. If you don't specify a TTL, the namespace's default_ttl applies, and if there is none, the pair never expires. To increment a counter, use UPSERT visits (coalesce(value, 0) + 1). In this expression, value is the old value, or NULL if the key is new. Without a TTL, such a change keeps the pair's expiry.", 'UPSERT apples 6;'),
     'update_key': ('UPDATE k v', 'Replace the value of an existing key, keeping its TTL. If the key is missing, you get the error "key does not exist". You can compute the new value from the old one, as in UPDATE visits (value + 1).', 'PUT apples 5;\nUPDATE apples (value + 1);'),
     'get': ('GET k [, k2 …]', 'Look up pairs by key. If a key is missing, you get the error "key does not exist".', 'PUT apples 5;\nGET apples;'),

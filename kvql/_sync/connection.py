@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, cast
@@ -224,7 +224,7 @@ class Connection:
 
     def execute(
         self,
-        statement: str | ast.Statement,
+        statement: str | ast.Statement | Sequence[ast.Statement],
         parameters: Given = None,
         *,
         timeout: float | None = None,
@@ -480,9 +480,10 @@ class Connection:
 
     def watch(
         self,
-        statement: str | ast.Statement,
+        statement: str | ast.Statement = "WATCH",
         parameters: Given = None,
         *,
+        prefix: str = "",
         timeout: float | None = None,
         after: str | None = None,
         progress: bool | float = False,
@@ -490,7 +491,8 @@ class Connection:
     ) -> Watch:
         """Return an iterator over the changes to a namespace, which must already exist.
 
-        ``statement`` is either a WATCH statement, or ``SELECT * FROM ns WHERE …`` to watch the matching pairs.
+        ``statement`` is either a WATCH statement, or ``SELECT * FROM ns WHERE …`` to watch the matching pairs. It
+        defaults to the current namespace. With ``prefix``, you only get the events for keys that start with it.
         Iteration stops if no event arrives within ``timeout`` seconds. To resume an earlier watch, pass its
         ``position`` as ``after``. You can't resume if the history since then has expired, or if the store has been
         restored from a backup (72000).
@@ -503,6 +505,7 @@ class Connection:
         the pairs, pass ``end_on_grant=True`` to get the same error when you gain access to more keys. You can then
         start again using WITH INITIAL.
         """
+        statement = self._client.watching_prefix(statement, prefix)
         events = self._client.watch(statement, parameters, after, progress=progress, end_on_grant=end_on_grant)
         return Watch(events, timeout).open()
 

@@ -168,7 +168,7 @@ class Cursor:
 
     def execute(
         self,
-        statement: str | ast.Statement,
+        statement: str | ast.Statement | Sequence[ast.Statement],
         parameters: Given = None,
         *,
         timeout: float | None = None,

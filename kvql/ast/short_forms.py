@@ -24,6 +24,8 @@ class Put(Node):
     pairs: tuple[Pair, ...]
     ttl: Operand | None = None
     comment: Operand | None = None
+    on_conflict: str | None = None
+    """NOTHING if existing keys are skipped."""
 
 
 @node

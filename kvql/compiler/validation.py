@@ -48,6 +48,7 @@ _KEYWORDS: Final[dict[type, dict[str, Collection[str]]]] = {
     ast.Insert: {"overriding": _OVERRIDING, "resolution": ("", "IGNORE", "REPLACE")},
     ast.MergeClause: {"action": ("UPDATE", "DELETE", "INSERT", "NOTHING"), "overriding": _OVERRIDING},
     ast.Begin: {"isolation": ("", "serializable", "repeatable read", "read committed", "read uncommitted")},
+    ast.Put: {"on_conflict": ("NOTHING",)},
     ast.RestoreRevision: {"on_conflict": ("NOTHING", "UPDATE", "KEEP LATER", "MERGE")},
     ast.UseRules: {"name": ("kvql", "kvql_0_10", "postgres", "postgres_0_10", "sqlite")},
     ast.FieldDef: {"identity": ("", "ALWAYS", "BY DEFAULT", "ON NULL")},

@@ -23,6 +23,7 @@ from kvql.hints.writing import (
     transfer,
     update,
 )
+from kvql.language.names import prefix_pattern
 from kvql.node import changed
 from kvql.parser import parse
 from kvql.printer import unparse
@@ -34,7 +35,8 @@ _KEY: Final = rf"""(?P<key>{QUOTED}|[^\s,;='"(]+)"""
 _PHRASES: Final = {
     r"(?:show|list) (?:collections|dbs|databases|buckets|keyspaces)": "SHOW NAMESPACES",
     r"list (?:tables|namespaces)|\.tables": "SHOW NAMESPACES",
-    r"list(?: keys)?|ls|keys|scan|tree": "SHOW KEYS",
+    r"list(?: keys)?|keys|scan|tree": "SHOW KEYS",
+    r"ls": "SHOW PREFIXES",
     r"memory stats": "SHOW STATUS",
     r"config get \*": "SHOW SETTINGS",
     r"client list": "SHOW SESSIONS",
@@ -87,6 +89,10 @@ def translate_command(text: str, namespace: str) -> Advice | None:
     if any(word.upper() in _KEYWORDS or word.startswith("-") for word in words):
         return None
     match verb, words:
+        case "LS", [] | ["/"] if not is_recursive:
+            return Advice("SHOW PREFIXES")
+        case "LS", [prefix] if re.search("[:/]", prefix) and "*" not in prefix and not is_recursive:
+            return Advice(f"SHOW PREFIXES LIKE {quote(prefix_pattern(prefix))}")
         case "LS" | "TREE", [] | ["/"]:
             return Advice("SHOW KEYS")
         case "LIST" | "LS" | "TREE" | "SCAN" | "KEYS" | "COUNT", [pattern] if re.search("[*:/]", pattern):
@@ -227,7 +233,7 @@ def _operands(statement: ast.Statement) -> tuple[str, str, str]:
             return "HAS", key, ""
         case ast.DeleteKeys((ast.Literal(str(key)),), None):
             return "DELETE", key, ""
-        case ast.Put((pair,), None, None) | ast.Upsert((pair,), None, None) | ast.UpdateKey(pair, None):
+        case ast.Put((pair,), None, None, None) | ast.Upsert((pair,), None, None) | ast.UpdateKey(pair, None):
             if isinstance(pair.key, ast.Literal) and isinstance(pair.value, ast.Literal):
                 return "UPSERT", str(pair.key.value), unparse(pair.value)
     raise Untranslatable

@@ -88,8 +88,7 @@ def _conditional(statement: ast.Statement | None, *, if_absent: bool) -> ast.Sta
     namespace = ast.Name("ns")
     match statement:
         case ast.Put(pairs, ttl, comment) | ast.Upsert(pairs, ttl, comment) if if_absent:
-            rows = tuple((pair.key, pair.value) for pair in pairs)
-            return ast.Insert(None, (key, value), rows, ttl, ast.OnConflict(), comment=comment)
+            return ast.Put(pairs, ttl, comment, "NOTHING")
         case ast.UpdateKey(pair, comment) if not if_absent:
             change = ast.Assignment(value, pair.value)
             return ast.Update(namespace, (change,), ast.Compare("=", key, pair.key), comment=comment)

@@ -103,7 +103,8 @@ def _short_form(node: ast.ShortQuery | ast.ShortWrite) -> str:
     match node:
         case ast.Put(pairs=pairs, ttl=ttl, comment=comment) | ast.Upsert(pairs=pairs, ttl=ttl, comment=comment):
             verb = "PUT" if isinstance(node, ast.Put) else "UPSERT"
-            return f"{verb} {', '.join(map(_pair, pairs))}{_clause('TTL', ttl)}{_comment(comment)}"
+            skips = " ON CONFLICT DO NOTHING" if isinstance(node, ast.Put) and node.on_conflict else ""
+            return f"{verb} {', '.join(map(_pair, pairs))}{_clause('TTL', ttl)}{skips}{_comment(comment)}"
         case ast.UpdateKey(pair=pair, comment=comment):
             return f"UPDATE {_pair(pair)}{_comment(comment)}"
         case ast.Get(keys=keys):

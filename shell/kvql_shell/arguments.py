@@ -77,8 +77,9 @@ Read or write keys without writing a statement:
 
 {commands}
 
-Each argument is exactly one key or value. A value is stored unchanged as text,
-or as bytes if it isn't UTF-8. If you omit VALUE, it is read from standard input.
+Each argument is exactly one key or value. upsert keeps the type of an existing
+value. A new value is stored as a string, or as bytes if it isn't UTF-8, unless you
+pass --json. If you omit VALUE, it is read from standard input.
 Put -- before a key that starts with a dash, or a value that looks like an option.
 
 If a key is missing, get, has and delete exit with code 7."""
@@ -160,6 +161,7 @@ class Arguments:
     max_stale: float | None = None
     stop_timeout: float = 10.0
     ttl: str | None = None
+    json: bool = False
     form: str | None = None
     no_header: bool = False
     set: list[str] = field(default_factory=list)
@@ -280,12 +282,17 @@ def _parse_key_command(words: Sequence[str]) -> Arguments | None:
     value_at = (2 if options.target is None else 3) if synopsis == "KEY [VALUE]" else None
     for at, word in enumerate(unknown):
         if re.fullmatch(r"--[a-z][\w-]*(=.*)?" if at == value_at else r"--?[A-Za-z].*", word):
-            parser.error(f"unknown option {word}; if it is a key or a value, put -- before it")
+            from kvql_shell import foreign_options
+
+            known = foreign_options.advice(word, parser.options, name)
+            raise Misuse(f"unknown option {word}; {known or 'if it is a key or a value, put -- before it'}")
     if len(options.operands) not in _OPERAND_COUNTS[synopsis]:
         advice = "; put quotes around an argument that contains spaces" if options.operands else ""
         raise Misuse(f"usage: kvql TARGET {name} {synopsis}{advice}")
     if options.ttl is not None and value_at is None:
         raise Misuse("--ttl only applies to put and upsert")
+    if options.json and value_at is None:
+        raise Misuse("--json only applies to put and upsert; for JSON output, use --format json")
     return options
 
 
@@ -311,6 +318,12 @@ class _Parser(argparse.ArgumentParser):
             argument_default=argparse.SUPPRESS,
         )
 
+    @property
+    def options(self) -> list[str]:
+        """The long options that --help lists."""
+        shown = [action for action in self._actions if action.help != argparse.SUPPRESS]
+        return [option for action in shown for option in action.option_strings if option.startswith("--")]
+
     def error(self, message: str) -> NoReturn:
         raise Misuse(f"{message}\n{self.format_usage().strip()}\ntry: {self.prog} --help")
 
@@ -332,6 +345,11 @@ class _Parser(argparse.ArgumentParser):
             raise Misuse(f"{surplus[0]} doesn't support all of these options; try: kvql TARGET {surplus[0]} --help")
         if self.prog == "kvql" and (meant := _FOREIGN_COMMANDS.get(surplus[0].lower())):
             raise Misuse(f"{message}; did you mean kvql TARGET {meant} {KEY_COMMANDS[meant][0]}?")
+        from kvql_shell import foreign_options
+
+        explain = foreign_options.advice if self.prog in ("kvql", "kvql run") else foreign_options.similar
+        if known := explain(surplus[0], self.options):
+            raise Misuse(f"{message}; {known}")
         if self.prog == "kvql" and not surplus[0].startswith("-") and (len(surplus) > 1 or " " in surplus[0]):
             message += "; to run a statement, put it in quotes after -c"
         self.error(message)
@@ -341,15 +359,8 @@ class _Completion(argparse.Action):
     """Print the command that makes bash complete the words of this program. They come from the lists of options."""
 
     def __call__(self, parser: argparse.ArgumentParser, namespace: Any, values: Any, option: str | None = None) -> None:
-        parsers = [make() for make in (_shell, _key_commands, _exec, *_PARSERS.values())]
-        usages = " ".join(
-            option
-            for one in parsers
-            for action in one._actions
-            if action.help != argparse.SUPPRESS
-            for option in action.option_strings
-        )
-        words = sorted({*SUBCOMMANDS, *KEY_COMMANDS, "exec", *Format, *re.findall(r"--[a-z-]+", usages)})
+        options = [option for make in (_shell, _key_commands, _exec, *_PARSERS.values()) for option in make().options]
+        words = sorted({*SUBCOMMANDS, *KEY_COMMANDS, "exec", *Format, *options})
         sys.stdout.write(f"complete -o default -W '{' '.join(words)}' kvql\n")
         parser.exit()
 
@@ -472,6 +483,7 @@ def _key_commands() -> _Parser:
     parser = _Parser("kvql TARGET COMMAND", _KEYS.format(commands="\n".join(_KEY_COMMAND_LIST)), add_help=False)
     add = parser.add_argument
     add("--help", action="help", help="show this help message and exit")
+    add("--json", action="store_true", help="with put or upsert, read VALUE as JSON, such as 5, false or [1]")
     add("--ttl", metavar="DURATION", help="with put or upsert, make the pair expire after a time such as 60s")
     add("--format", dest="form", choices=[str(f) for f in Format], metavar="NAME", help="print rows in this format")
     add("--no-header", action="store_true", help="omit the column names (table, csv, tsv)")

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import os
 import sys
+from decimal import Decimal
 from pathlib import Path
 
 import pytest
 from kvql_shell.arguments import parse
 from kvql_shell.exits import Misuse
+from kvql_shell.main import main
 
 import kvql as library
 from tests import preloaded
@@ -74,6 +76,13 @@ def test_released_command_lines_keep_their_meaning(line: str, target: str, tmp_p
         ("--preview ./s put k v", "put doesn't support all of these options"),
         ("./s set k v", "did you mean kvql TARGET upsert KEY"),
         ("./s select 1", "put it in quotes after -c"),
+        ("./s get k --json", "use --format json$"),
+        ("./s -c COUNT --json", "^unrecognized arguments: --json; use --format json$"),
+        ("./s -c COUNT --dry-run", "--preview -c STATEMENT$"),
+        ("./s --scan", "kvql TARGET keys"),
+        ("./s delete web/ --prefix", "DELETE FROM"),
+        ("./s export a.json", "EXPORT TO"),
+        ("copy a b --replcae", r"did you mean --replace\?$"),
     ],
 )
 def test_mistakes(line: str, advice: str) -> None:
@@ -132,7 +141,7 @@ def test_a_prefix_has_no_wildcards(kvql: Kvql) -> None:
 
 def test_a_data_file_can_only_be_read(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.json").write_text('[{"key": "port", "value": 80}]')
-    assert kvql("a.json", "get", "port").stdout == "80\n"
+    assert kvql("a.json", "get", "port").stdout == "80"
     assert kvql("a.json", "upsert", "port", "81").returncode == 1
 
 
@@ -144,3 +153,21 @@ def test_on_a_server(kvql: Kvql, server: Server) -> None:
     assert kvql("get", "a", env=login).stdout == "one\n"
     assert kvql("has", "b", env=login).returncode == 7
     assert kvql("has", "b", env=login | {"KVQL_PASSWORD": "wrong"}).returncode == 2
+
+
+def test_upsert_keeps_the_type(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    def run(*words: str) -> int:
+        return main([str(tmp_path / "s"), *words])
+
+    assert run("-c", """PUT flag true, n 1, price 1.50, doc {"a": 1}, text '1', data x'ff'; PUSH list 1""") == 0
+    for key, text in {"flag": "false", "n": "-2", "price": "2.25", "doc": "[1]", "text": "true", "data": "x"}.items():
+        assert run("upsert", key, text) == 0
+    assert run("put", "new", "20", "--json") == 0
+    expected = {"flag": False, "n": -2, "price": Decimal("2.25"), "doc": [1], "text": "true", "data": b"x", "new": 20}
+    for key, text in {"flag": "zq7x", "n": "1.5", "price": "", "doc": "5", "list": "[1]"}.items():
+        assert run("upsert", key, text) == 3
+    assert "zq7x" not in capfd.readouterr().err
+    assert run("upsert", "n", "five", "--json") == 1
+    assert {key: repr(stored(tmp_path)[key]) for key in expected} == {key: repr(one) for key, one in expected.items()}
+    assert run("upsert", "n", '"five"', "--json") == run("get", "n") == run("get", "flag", "n") == 0
+    assert capfd.readouterr().out == "fivefalse\nfive\n"

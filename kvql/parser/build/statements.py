@@ -41,6 +41,20 @@ def into_first(into: Name, new_key: ast.Expression | None, *, span: Span) -> _De
     return new_key, into
 
 
+_new_put: Final = maker(ast.Put)
+
+
+def _put(
+    pairs: tuple[ast.Pair, ...],
+    ttl: ast.Operand | None,
+    on_conflict: str | None,
+    comment: ast.Operand | None,
+    *,
+    span: Span,
+) -> ast.Put:
+    return _new_put(pairs, ttl, comment, on_conflict, span=span)
+
+
 def _key_transfer(
     kind: type[ast.KeyTransfer],
     key: ast.Expression,
@@ -331,7 +345,7 @@ BUILDERS: Final[dict[str, Any]] = {
     "import_ttl": partial(Clause, "ttl", "TTL"),
     "import_conflict": partial(Clause, "on_conflict", "ON CONFLICT"),
     "import_comment": partial(Clause, "comment", "COMMENT"),
-    "put": maker(ast.Put),
+    "put": _put,
     "upsert": maker(ast.Upsert),
     "get": maker(ast.Get),
     "rename_key": partial(_key_transfer, ast.RenameKey),

@@ -103,7 +103,7 @@ class Shell:
             "\\c": self._use,
             "\\comment": self._comment,
             "\\diff": self._diff,
-            "\\e": self._edit,
+            "\\e": self._edit_value,
             "\\edit": self._edit_value,
             "\\i": self._include,
             "\\o": self._redirect,
@@ -308,14 +308,14 @@ class Shell:
     def _repeat(self, interval: str) -> None:
         repeat(self, (split_command(self._entry) or programs.split(self._entry))[0], interval)
 
-    def _edit(self, _: str) -> None:
+    def _edit(self) -> None:
         if self.edit is None:
             raise Misuse("\\e requires a terminal that supports cursor movement")
         self.edit(self._entry)
 
     def _edit_value(self, key: str) -> None:
         if not key:
-            self._edit("")
+            self._edit()
             return
         from kvql_shell.commands.edit import Edit
 

@@ -245,7 +245,7 @@ class Command:
             is_equal = False
         if revision is not None:
             guard = self._guard(revision)
-            output.info(f"to apply exactly these changes, replace --dry-run with --if-revision {guard}")
+            output.info(f"the target is at revision {revision}; to guard against later changes: --if-revision {guard}")
         if any(copy.previewed.rejected for copy in copies):
             return exits.FAILED
         return exits.DIFFERENT if self._options.exit_code and not is_equal else exits.FINE

@@ -595,7 +595,7 @@ def _refused(reason: str) -> Error:
     return errors.error(errors.NOT_SUPPORTED, reason)
 
 
-def _pages(client: Client, prefix: str) -> Iterator[list[str]]:
+def _pages(client: Client, prefix: str = "") -> Iterator[list[str]]:
     """Yield the keys of a namespace that start with ``prefix``."""
     keys = (row[0] for row in client.run(_show_keys(prefix)).rows)
     with spooled(iter(lambda: list(islice(keys, PAGE)), [])) as pages:

@@ -6,20 +6,22 @@ Each argument becomes a constant in a syntax tree, so it needs no quotes and is 
 from __future__ import annotations
 
 import os
-import re
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.language.names import prefix_pattern, resembles_summary
+from kvql.node import changed
 from kvql.result import Notice, Result, ResultColumn
+from kvql.values import Type, display, from_python, quote, to_python, type_of
 from kvql.values.intervals import parse_interval
 from kvql_shell import exits
 from kvql_shell.exits import Misuse
 from kvql_shell.render import Format, Row
-from kvql_shell.scripts.given_values import FILE_BYTES_MAX
+from kvql_shell.scripts.given_values import FILE_BYTES_MAX, json_value
 
 if TYPE_CHECKING:
     from kvql.client import Client
@@ -32,10 +34,10 @@ def statement_of(options: Arguments, output: Output) -> ast.Statement:
     operands = options.operands
     if options.key_command == "keys":
         prefix = _key(operands[0]) if operands else ""
-        pattern = re.sub(r"[%_\\]", r"\\\g<0>", prefix) + "%"
-        return ast.ShowKeys(pattern=ast.Literal(pattern))
+        return ast.ShowKeys(pattern=ast.Literal(prefix_pattern(prefix)))
     if options.key_command in ("put", "upsert"):
-        pair = ast.Pair(ast.Literal(_key(operands[0])), ast.Literal(_value(operands[1:], output)))
+        value = _value(operands[1:], output)
+        pair = ast.Pair(ast.Literal(_key(operands[0])), ast.Literal(_from_json(value) if options.json else value))
         write = ast.Put if options.key_command == "put" else ast.Upsert
         return write((pair,), ttl=None if options.ttl is None else _ttl(options.ttl))
     keys = tuple(ast.Literal(_key(word)) for word in operands)
@@ -60,6 +62,48 @@ def _value(words: list[str], output: Output) -> str | bytes:
     with suppress(UnicodeDecodeError):
         return content.decode()
     return content
+
+
+def _from_json(text: str | bytes) -> Any:
+    try:
+        return from_python(json_value(text if isinstance(text, str) else text.decode()))
+    except ValueError as e:
+        raise Misuse(f"--json: {e}; a JSON string needs double quotes") from None
+
+
+def _keeping_type(client: Client, statement: ast.Upsert) -> ast.Upsert:
+    """Convert the text of an upsert to the type of the existing value. Errors don't quote it, as it may be a secret."""
+    [pair] = statement.pairs
+    assert isinstance(pair.key, ast.Literal) and isinstance(pair.value, ast.Literal)
+    try:
+        [(key, old, *_)] = client.run(ast.Get((pair.key,))).rows
+    except Error as e:
+        if e.sqlstate not in (errors.NO_SUCH_KEY, errors.NO_SUCH_NAMESPACE):
+            raise
+        return statement
+    if old is None or type(old) is type(pair.value.value):
+        return statement
+    kind = type_of(old)
+    is_collection = resembles_summary(to_python(old))
+    new = None if is_collection else _converted(pair.value.value, old)
+    if new is None:
+        what = "a collection" if is_collection else "a JSON object or array" if kind is Type.JSON else kind.name.lower()
+        raise errors.error(
+            errors.BAD_CAST,
+            f"the new value does not fit the type of key {quote(key)}, which is {what}",
+            hint="to change the type, add --json and write the value as JSON, or delete the key first",
+        )
+    return changed(statement, pairs=(ast.Pair(pair.key, ast.Literal(new)),))
+
+
+def _converted(given: Any, old: Any) -> Any:
+    """Return a string or bytes as a value of the type of ``old``, or None if it doesn't fit."""
+    from kvql_shell.commands.value_texts import from_text
+
+    if type(given) is str:
+        with suppress(ValueError, Error):
+            return given.encode() if type(old) is bytes else from_text(given, old)
+    return None
 
 
 def _standard_input(output: Output) -> bytes:
@@ -89,6 +133,8 @@ def run(client: Client, statement: ast.Statement, options: Arguments, output: Ou
             output.notice(notice)
     client.tells_expiry = output.needs_expiry(statement)
     try:
+        if isinstance(statement, ast.Upsert) and not options.json and client.foreign is None:  # Redis only has strings
+            statement = _keeping_type(client, statement)
         result = client.run(statement)
     except Error as e:
         return _report(e, output)
@@ -129,7 +175,13 @@ def _warn_about_pattern(rows: Iterable[Row], prefix: str, output: Output) -> Ite
 def _simplify(statement: ast.Statement, result: Result, output: Output) -> None:
     """Prepare a result for the default output, in which only ``get`` and ``keys`` print anything in a script."""
     is_terminal = output.out.isatty()
-    if isinstance(statement, ast.Get):
+    if isinstance(statement, ast.Get) and len(statement.keys) == 1 and not is_terminal:
+        # A newline would become part of the value, as in: kvql A get password | kvql B upsert password
+        [(_, value)] = result.rows
+        output.out.flush()
+        sys.stdout.buffer.write(value if type(value) is bytes else b"" if value is None else display(value).encode())
+        result.columns = None
+    elif isinstance(statement, ast.Get):
         # The raw format adds a newline. If the value already ends with one, a stored file must come back unchanged.
         result.rows = [(key, value.removesuffix("\n") if type(value) is str else value) for key, value in result.rows]
     elif isinstance(statement, ast.Has) and is_terminal:

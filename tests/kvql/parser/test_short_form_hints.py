@@ -25,7 +25,7 @@ def hint_for(con: kvql.Connection, text: str) -> str:
         ("DELETE 'work' || 'ers'", {}),
         ("GET 'work' || 'ers'", {"workers": 1}),
         ("PUT workers 4 IF NOT EXISTS", {"workers": 1}),
-        ("PUT workers 4, mode fast TTL 5m ON CONFLICT DO NOTHING", {"workers": 1, "mode": "fast"}),
+        ("UPSERT workers 4, mode fast TTL 5m ON CONFLICT DO NOTHING", {"workers": 1, "mode": "fast"}),
         ("PUT IF NOT EXISTS note 'IF EXISTS'", {"workers": 1, "note": "IF EXISTS"}),
         ("UPSERT workers 4 NX", {"workers": 1}),
         ("UPDATE workers 4 IF EXISTS", {"workers": 4}),

@@ -67,7 +67,7 @@ def test_execute_names_the_wrong_field():
         with pytest.raises(kvql.InterfaceError, match=r"Select\.where must be Expression"):
             con.execute(ast.Select(QUERY.items, where="a > 1"))
         with pytest.raises(kvql.InterfaceError) as caught:
-            con.execute(kvql.parse("SELECT 1"))
+            con.execute(kvql.parse("SELECT 1; SELECT 2"))
     assert "executescript" in caught.value.hint
 
 

@@ -57,7 +57,8 @@ READS = {
     "consul kv get config/app/host": "config/app/host db1",
     "kv get -keys config/": "config/app/ config/apple config/db/",
     "get -recurse config/db/": "config/db/user root",
-    "ls config/app/": "config/app/host config/app/port",
+    "ls config/": "config/app/ 2 11 0 config/apple 1 8 0 config/db/ 1 4 0",
+    "ls -R config/app/": "config/app/host config/app/port",
 }
 """Each command, with the cells of its result."""
 WRITES = {
@@ -84,10 +85,10 @@ WRITES = {
     "RPUSH tags c": ("LLEN tags", "3"),
     "HSET big g w": ("HLEN big", "2"),
     "SPOP team": ("HAS team", "team false"),
-    "del --prefix config/app/": ("ls config/", "config/apple config/db/user"),
-    "delete config/app/ -recurse": ("ls config/", "config/apple config/db/user"),
-    "rm -r config/app": ("ls config/", "config/apple config/db/user"),
-    "consul kv delete -recurse config/app": ("ls config/", "config/db/user"),
+    "del --prefix config/app/": ("tree config/", "config/apple config/db/user"),
+    "delete config/app/ -recurse": ("tree config/", "config/apple config/db/user"),
+    "rm -r config/app": ("tree config/", "config/apple config/db/user"),
+    "consul kv delete -recurse config/app": ("tree config/", "config/db/user"),
     "kv put config/app/port 1": ("GET config/app/port", "config/app/port 1"),
     "kv put -cas -modify-index=1 visits 0": ("GET visits", "visits 7"),
     "kv put -cas -modify-index=0 new 1": ("GET new", "new 1"),
@@ -96,14 +97,14 @@ WRITES = {
     "put new 1 --ttl 60": ("SELECT key WHERE key.ttl <= 60s", "new"),
     "delete greeting --dry-run": ("HAS greeting", "greeting true"),
     "delete config/apple --from-key": ("SHOW KEYS", "big board config/app/host config/app/port"),
-    "RENAME PREFIX config/app/* TO web/*": ("ls web/", "web/host web/port"),
-    "RENAME config/app/* web/*": ("ls web/", "web/host web/port"),
+    "RENAME PREFIX config/app/* TO web/*": ("tree web/", "web/host web/port"),
+    "RENAME config/app/* web/*": ("tree web/", "web/host web/port"),
     "RENAME session:* old:*": ("SELECT key WHERE key.ttl IS NOT NULL", "old:1 old:2"),
-    "RENAME KEY config/app TO web": ("ls web/", "web/host web/port"),
+    "RENAME KEY config/app TO web": ("tree web/", "web/host web/port"),
     "RENAME KEY greeting TO visits": ("GET visits", "visits hello"),
-    "mv config/app web": ("ls web/", "web/host web/port"),
-    "mv config/apple old/": ("ls old/", "old/apple"),
-    "cp -r config/app web": ("ls web*", "web/host web/port"),
+    "mv config/app web": ("tree web/", "web/host web/port"),
+    "mv config/apple old/": ("tree old/", "old/apple"),
+    "cp -r config/app web": ("tree web*", "web/host web/port"),
     "COPY jobs jobs:old": ("LLEN jobs:old", "4"),
     "COPY greeting visits REPLACE": ("GET visits", "visits hello"),
     "COPY user:1 TO user:9": ("HGET user:9 name", "Ann"),
@@ -168,7 +169,7 @@ def test_deleting_a_pattern_is_previewed_first(filled: Prompt, command: str) -> 
     assert "config/app/port" in filled.run(filled.shell.offer())
     assert len(contents(filled)) == 16
     filled.run(filled.shell.offer())
-    assert cells(filled, "ls config/") == "config/apple config/db/user"
+    assert cells(filled, "tree config/") == "config/apple config/db/user"
 
 
 @pytest.mark.parametrize(
