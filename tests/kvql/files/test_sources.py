@@ -251,6 +251,7 @@ def test_on_a_server(tmp_path: Path, server: Server, monkeypatch: pytest.MonkeyP
     (tmp_path / "wide.csv").write_text("n,noise\n" + "".join(f"{n},x{os.urandom(500).hex()}\n" for n in range(9000)))
     with server.connect() as admin, kvql.connect(":memory:", files=tmp_path) as local:
         admin.execute("CREATE USER bob PASSWORD 'a long password'")
+        admin.execute("GRANT CREATE ON SCHEMA public TO bob")
         con = server.connect(user="bob", password="a long password", files=tmp_path)
         more = ["SELECT count(*) FROM {}", "SELECT t FROM {} t LIMIT 2", "SELECT t.* EXCLUDE (a) FROM {} t LIMIT 2"]
         for query in [query.format("'a.jsonl'") for query in (*QUERIES, *more)]:

@@ -62,10 +62,10 @@ def test_the_policy_refuses_markup_and_other_hosts(console):
 
 
 def test_a_user_with_few_rights(open_console, admin):
-    admin.run("USE secret; PUT a 1; USE orders; DELETE o1001")
+    admin.run("USE secret; PUT a 1")
     console = open_console(admin.port, "user")
     expect(console["#nothing"]).to_contain_text("No data yet")
-    admin.run("GRANT READ ON NAMESPACE orders WHERE key LIKE 'o100%' TO user")
+    admin.run("GRANT READ ON NAMESPACE orders WHERE key LIKE 'o100%' TO user; USE orders; DELETE o1001")
     console.page.reload()
     expect(console.ready()["#namespaces .namespace"]).to_have_text(["orders8"])
     console.run("DELETE o1002")
