@@ -111,8 +111,10 @@ def test_a_later_key_is_named_only_to_its_readers(store: Store, ann: Session) ->
     store("GRANT WRITE ON NAMESPACE main WHERE KEY LIKE 'd%' TO ann")
     undo = store.happen("UPSERT doc 0") + " ON CONFLICT MERGE"
     store("RENAME KEY doc TO secret")
-    assert "moved to main key secret" in store.first.result(undo).notices[0].message
     assert ann.result(undo).notices[0].message.endswith("main key doc: it was deleted later")
+    assert store("SELECT value FROM main WHERE key = 'secret'") == [(0,)]
+    assert "main key secret" in store.first.result(undo).notices[0].message
+    assert store("SELECT value FROM main WHERE key = 'secret'") != [(0,)]
 
 
 def test_the_history_has_no_earlier_names_of_hidden_objects(store: Store, ann: Session) -> None:

@@ -505,12 +505,17 @@ class Snapshot(Protocol):
         return self.revision
 
     async def statements_until(
-        self, namespace: str, after: int, is_sought: Callable[[str], bool], pause: Pause | None = None
+        self,
+        namespace: str,
+        after: int,
+        is_sought: Callable[[str], bool],
+        pause: Pause | None = None,
+        until: int | None = None,
     ) -> int:
         """Return a revision, at least ``after``, after which no commit but an expiry has sought statements. This is
         far faster than ``commits``. Another thread may call ``is_sought``. Without ``pause``, the search gives up on
-        a large number of recent commits."""
-        return self.revision
+        a large number of recent commits. The commits after ``until`` are ignored."""
+        return self.revision if until is None else until
 
     def changes(self, namespace: str, after: int, until: int) -> AsyncIterator[list[Change]]:
         """Return the pairs that differ between the revisions ``after`` and ``until``, in the order of their keys, with

@@ -14,14 +14,6 @@ from typing import Final, NamedTuple, TypeAlias
 
 Path: TypeAlias = tuple[str, ...]
 """The names that lead to a part of a value. The empty path is the whole value. An array is one part."""
-Remainders: TypeAlias = dict[int, frozenset[str]]
-"""The changes of one row that an undo has left in place: for each revision, the names of the fields."""
-ALL_FIELDS: Final[frozenset[str]] = frozenset()
-"""Stands for a change of which nothing was reverted."""
-ALL_EXCEPT: Final = "\0all except"
-"""Inverts the set of fields that contains it: the other members name the reverted fields. It is never stored."""
-NO_FIELDS: Final = frozenset({"\0none"})
-"""Stands for a change of which nothing is left. An undo records this for the changes that it has reopened."""
 
 _LENGTH_MAX: Final = 2_000
 """A longer text is replaced by a less exact one, which does not name each part."""
@@ -31,7 +23,7 @@ _NAME: Final = "."
 _CAST: Final = ".%c"
 """Separates a path from the type of a cast. No escaped name begins in this way."""
 _REMAINDER: Final = "?.%u"
-"""Begins an entry of ``Remainders``."""
+"""Begins an entry that the undos of releases 0.9 and 0.10 wrote, and that is no longer needed."""
 ROUNDED: Final = "rounded"
 """Takes the place of a type in ``Facts.casts`` if a sum was rounded, and another sum might round the other way."""
 _ESCAPES: Final = (("%", "%25"), (_KEY, "%0A"), (_PART, "%09"), (_NAME, "%2E"))
@@ -131,25 +123,6 @@ def earlier_key(text: str) -> str:
     return text.partition(_KEY)[2]
 
 
-def with_remainders(text: str, left: Remainders) -> str:
-    """Replace the remainders in a text."""
-    parts, _, key = text.partition(_KEY)
-    entries = [one for one in (parts or SET).split(_PART) if not one.startswith(_REMAINDER)]
-    for revision, fields in left.items():
-        entries.append(_NAME.join([f"{_REMAINDER}{revision}", *map(_escaped, sorted(fields))]))
-    return with_earlier_key(_PART.join(entries), key)
-
-
-def remainders(text: str) -> Remainders:
-    """Return the changes that an undo has left in place in a row that it wrote."""
-    found = {}
-    for entry in text.partition(_KEY)[0].split(_PART):
-        if entry.startswith(_REMAINDER):
-            revision, *fields = entry.removeprefix(_REMAINDER).split(_NAME)
-            found[int(revision)] = frozenset(map(_unescaped, fields))
-    return found
-
-
 def is_within(name: str, fields: Collection[str]) -> bool:
     """Return whether a field is one of the ``fields``, or is nested inside one of them."""
     return any(name == one or name.startswith(f"{one}.") for one in fields)
@@ -171,8 +144,7 @@ def combined(first: str, second: str) -> str:
 
 @lru_cache(maxsize=256)
 def _combined(first: str, second: str) -> str:
-    text = parsed(first).then(parsed(second)).text
-    return with_remainders(text, remainders(first)) if second and _REMAINDER in first else text
+    return parsed(first).then(parsed(second)).text
 
 
 @lru_cache(maxsize=256)

@@ -100,7 +100,7 @@ async def test_a_skipped_rename_keeps_the_only_copy(rig: Rig) -> None:
     await rig.push("q", "a")
     revision = await rename(rig, "q", "new")
     await rig.run("PUT q 1")
-    with pytest.raises(Error, match="its type has changed"):
+    with pytest.raises(Error, match="its key is in use again"):
         await rig.run(f"RESTORE REVISION {revision}")
     await rig.run(f"RESTORE REVISION {revision} ON CONFLICT DO NOTHING")
     assert await rig.contents() == {"q": 1, "new": ["a"]}

@@ -119,6 +119,7 @@ async def statements_until(
     journal = store.history_of(namespace)
     await store.settled(namespace)
     known = max(after, journal.archived)
+    last = min(known, until)
 
     def can_search() -> bool:
         is_complete = max(journal.archived, journal.implied_until, journal.whole_after) <= known
@@ -140,9 +141,9 @@ async def statements_until(
         return after
 
     def search(volumes: Volumes) -> int:
-        for volume in volumes.between(after, known, reverse=True):
+        for volume in volumes.between(after, last, reverse=True):
             if volume.statements is None or any(map(is_sought, volume.statements)):
-                return min(known, volume.listed.last)
+                return min(last, volume.listed.last)
         return after
 
     return await store.read_archive(journal, search)

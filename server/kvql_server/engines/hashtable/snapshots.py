@@ -299,11 +299,17 @@ class Snapshot(base.Snapshot):
             yield page
 
     async def statements_until(
-        self, namespace: str, after: int, is_sought: Callable[[str], bool], pause: base.Pause | None = None
+        self,
+        namespace: str,
+        after: int,
+        is_sought: Callable[[str], bool],
+        pause: base.Pause | None = None,
+        until: int | None = None,
     ) -> int:
         from kvql_server.engines.hashtable import history
 
-        return await history.statements_until(self._store, namespace, after, self.revision, is_sought, pause)
+        until = self.revision if until is None else until
+        return await history.statements_until(self._store, namespace, after, until, is_sought, pause)
 
     def commits_until(self, namespace: str) -> int:
         journal, archive = self._store.history_of(namespace), self._store.archive

@@ -1,50 +1,94 @@
-"""Write and read the record of what an undo has reverted (``docs/internals/format/log.md``).
+"""Write and read the record of an undo (``docs/internals/format/log.md``).
 
 The record is one of the commit's statement lines, so it expires with the commit. It holds revisions and the names of
-storages, but no keys or fields, because PURGE doesn't rewrite these lines. Details about a single row belong to that
-row's facts (``model.write_metadata.remainders``). ``statements.show_history.undone`` combines the two.
+storages and counters, but no keys or values, because PURGE doesn't rewrite these lines.
+``statements.show_history.undone`` combines the records of several undos.
 """
 
 from __future__ import annotations
 
+import sys
 import zlib
 from base64 import b64decode, b64encode
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Set
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from itertools import accumulate, chain, pairwise
-from typing import Final
+from typing import Final, NamedTuple
 
 from kvql_server.model import commit_statement_format
-from kvql_server.model.commit_statement_format import CLAUSES, NOTHING, REOPENED, RESTORED_TO, REVERTED
+from kvql_server.model.commit_statement_format import (
+    CLAUSES,
+    CONCERNS,
+    COUNTS,
+    NOTHING,
+    REOPENED,
+    RESTORED_TO,
+    REVERTED,
+)
 from kvql_server.sql.history.recorded_reads import paths_in, word
 
 _SKIPPED: Final = "s"
 _DROPPED: Final = "d"
+_UNTOUCHED: Final = "u"
+_COLUMN: Final = "c"
+_FIELD: Final = "f"
 _CACHED_COMMITS_MAX: Final = 100
 
 
-@dataclass(slots=True)
-class UndoRecord:
-    """The commits that an undo has reverted, with the exceptions."""
+class Choice(NamedTuple):
+    """How an undo resolves conflicts."""
 
-    commits: set[int]
-    skipped: dict[str, set[int]]
-    """For each storage, the commits with a change that stayed. The system namespace stands for definitions."""
-    dropped: dict[str, set[int]]
-    """For each storage whose table the undo has dropped, the commits that had defined the table."""
+    action: int
+    """The number of its ON CONFLICT clause in the protocol."""
+    counters: frozenset[tuple[str, int | str]] = frozenset()
+    """Each storage with the number of a column, or with the name of a field."""
+
+
+@dataclass
+class UndoRecord:
+    """The request of an undo, and what is left of the commits that it has merged."""
+
+    choices: dict[int, Choice]
+    """The commits that the user has asked to undo."""
     reopened: set[int] = field(default_factory=set)
-    """The commits of earlier undos about which this one has decided again in some rows (``values.multi_step_undo``)."""
-    clauses: set[str] = field(default_factory=set)
-    """How each undo of the commit has resolved conflicts. Release 0.9 didn't record this, and never reopened a row."""
+    """The commits of earlier requests that the undo has merged again."""
+    storages: set[str] = field(default_factory=set)
+    """The storages that these commits have written, defined or copied from."""
+    is_repeatable: bool = True
+    """Whether a later undo can merge the commits again. Older releases didn't record enough for that."""
+    skipped: dict[str, set[int]] = field(default_factory=dict)
+    """For each storage, the commits with a change that stayed. The system namespace stands for definitions."""
+    untouched: set[int] = field(default_factory=set)
+    """The commits of which all changes stayed."""
+    dropped: dict[str, set[int]] = field(default_factory=dict)
+    """For each storage whose table the undo has dropped, the commits that had defined the table."""
+
+    @property
+    def commits(self) -> Set[int]:
+        return self.choices.keys()
+
+    @cached_property
+    def mentioned(self) -> set[int]:
+        return {*self.choices, *self.reopened}
+
+    @cached_property
+    def oldest(self) -> int:
+        return min(self.mentioned, default=sys.maxsize)
 
     @property
     def line(self) -> str:
-        words = [NOTHING, REVERTED + _encode(self.commits)]
+        """The line of one statement, whose commits all have the same choice."""
+        choice = next(iter(self.choices.values()), Choice(0))
+        words = [NOTHING, REVERTED + _encode(self.commits), f"{CLAUSES}{choice.action}"]
         words += _words(_SKIPPED, self.skipped) + _words(_DROPPED, self.dropped)
-        words += [CLAUSES + one for one in sorted(self.clauses)]
+        words += _words(_UNTOUCHED, {"": self.untouched})
         if self.reopened:
             words.append(REOPENED + _encode(self.reopened))
+        if self.is_repeatable:
+            words += [CONCERNS, *[word(CONCERNS, (storage,)) for storage in sorted(self.storages)]]
+        for storage, name in sorted(choice.counters, key=str):
+            words.append(word(COUNTS, (storage, _COLUMN if isinstance(name, int) else _FIELD, str(name))))
         return commit_statement_format.line_of((), "", " ".join(words))
 
 
@@ -52,22 +96,32 @@ def of_commit(lines: str) -> UndoRecord | None:
     """Return the combined record of a commit's undos. Return None if it has none, or was made before release 0.9."""
     if commit_statement_format.UNDO_RECORD not in lines:
         return None
-    record = UndoRecord(set(), {}, {})
+    record = UndoRecord({})
     for line in commit_statement_format.entries(lines):
-        for *labels, text in paths_in(line.facts, REVERTED):
-            revisions = _decode(text)
-            if labels:
-                kind, storage = labels
-                by_storage = record.skipped if kind == _SKIPPED else record.dropped
-                by_storage.setdefault(storage, set()).update(revisions)
-                continue
-            record.commits.update(revisions)
-            for skipped in record.skipped.values():  # a second undo in the transaction has retried them
-                skipped.difference_update(revisions)
         if line.facts.startswith(f"{NOTHING} {REVERTED}"):
-            record.clauses.update([one for (one,) in paths_in(line.facts, CLAUSES)])
-            record.reopened.update(*[_decode(text) for (text,) in paths_in(line.facts, REOPENED)])
+            _add_line(record, line.facts)
     return record
+
+
+def _add_line(record: UndoRecord, facts: str) -> None:
+    (commits,), *details = paths_in(facts, REVERTED)
+    counters = [(storage, int(name) if kind == _COLUMN else name) for storage, kind, name in paths_in(facts, COUNTS)]
+    actions = [int(text.removesuffix("c")) for (text,) in paths_in(facts, CLAUSES)]
+    choices = dict.fromkeys(_decode(commits), Choice(max(actions, default=0), frozenset(counters)))
+    reopened = set[int]().union(*[_decode(text) for (text,) in paths_in(facts, REOPENED)])
+    concerns = paths_in(facts, CONCERNS)
+    for left in (*record.skipped.values(), record.untouched):  # a second undo in the transaction has retried them
+        left.difference_update(choices, reopened if concerns else ())
+    record.choices |= choices
+    record.reopened |= reopened
+    record.storages.update(*concerns)
+    record.is_repeatable &= bool(concerns)
+    for kind, storage, text in details:
+        if kind == _UNTOUCHED:
+            record.untouched |= _decode(text)
+        else:
+            by_storage = record.skipped if kind == _SKIPPED else record.dropped
+            by_storage.setdefault(storage, set()).update(_decode(text))
 
 
 def shared_record(lines: str) -> UndoRecord | None:
@@ -78,10 +132,10 @@ def shared_record(lines: str) -> UndoRecord | None:
     return _small_record(lines) or of_commit(lines)
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=2048)
 def _small_record(lines: str) -> UndoRecord | None:
     record = of_commit(lines)
-    return record if record and len(record.commits) + len(record.reopened) <= _CACHED_COMMITS_MAX else None
+    return record if record and len(record.mentioned) <= _CACHED_COMMITS_MAX else None
 
 
 def restore_line(storage: str, revision: int) -> str:

@@ -1,35 +1,31 @@
-"""Carry out RESTORE REVISION, which undoes commits (ADR 56).
+"""Carry out RESTORE REVISION, which undoes commits (ADRs 56 and 74).
 
-An undo is a three-way merge of the store *before* the first commit, *after* the last one, and *now*. A value that the
-commits changed goes back if it is still as they left it. The result of the merge is the *target*.
+**A row is its history, without the undo commits and without everything that the user has asked to undo.** Each undo
+records its *request*, even if it writes nothing, and merges the affected rows again with all requests. The order of
+the steps therefore can't matter::
 
-The code has four subpackages, and one module that they share:
+    7  DELETE FROM t
+    8  INSERT INTO t …         the same row again
+    9  RESTORE REVISION 7      writes nothing
+       RESTORE REVISION 8      merges the row without 7 and 8, so it stays
 
-    driver        chooses the commits, checks privileges, runs the phases below, and writes the report
-    catalog       merges the definitions of tables, views, sequences, schemas and enums
-    values        merges pairs and the members of collections, field by field
-    side_effects  looks at the rows that the commits did not write: foreign keys, copies, and later readers
-    findings      defines everything that the report can say about a field, and ranks it
+- Each commit keeps the ON CONFLICT choice of its newest request. Writes made after that request are always kept.
+- Undoing an undo withdraws its request.
+- A row keeps its identity when it is renamed, and when an undo brings it back.
 
-Start reading at ``driver.statement``. With a WHERE, ``driver.selection`` chooses the commits and divides them into
-parts, which are undone newest first in one transaction. ``driver.phase_runner`` runs these phases for each part:
+To take a change out of a row, the undo makes a three-way merge of the row *before* the change, *after* it, and *now*.
+Definitions are merged in the same way. The result is the *target*.
+
+Start reading at ``driver.statement``. ``driver.selection`` chooses the commits, ``show_history.undone`` reads the
+earlier requests, and ``driver.related`` adds those that are still left. The commits are divided into parts, which are
+undone newest first in one transaction. ``driver.phase_runner`` runs these phases for each part:
 
 1. ``driver.commits`` finds what the commits changed, and ``driver.rights`` checks the user's privileges.
-2. ``catalog.definitions`` merges the catalog, and ``catalog.installing`` writes the result.
-3. ``values.namespace_undo`` reads and writes the pairs. ``values.pairs`` decides about each pair, and ``values.paths``
-   about each field. They ask ``values.later`` what other commits have done since, and ``values.merge_verification``
-   judges their result.
-4. ``side_effects.constraint_conflicts`` checks the restored rows against other rows, and ``catalog.validating`` checks
-   the restored definitions.
-5. ``side_effects.rows_left_inconsistent`` counts the rows that stay wrong without a conflict.
+2. ``catalog`` merges the definitions, and writes the result.
+3. ``values`` merges and writes the rows. ``values.replay`` applies the model, and ``values.renames`` follows pairs.
+4. ``side_effects`` checks the restored rows against other rows, and counts those that stay wrong without a conflict.
 
-Each phase adds its conflicts and findings to ``driver.report``, from which ``driver.advice`` writes the error. If
-something must be skipped that was merged already, it is *withdrawn*: the writes are rolled back, and the phases start
-again without it. ``side_effects.together`` and ``side_effects.moves`` withdraw whatever is safe only together with it.
-
-After the last part, ``driver.recording`` records what was reverted, and ``side_effects.readers`` reports the commits
-that read a wrong value. The next undo replays these records (``show_history.undone``), and leaves those changes out.
-``driver.redos`` does the same for an undo of an undo, if the original commits have been undone again since.
-If an earlier undo has dealt with the same row as this one (``driver.earlier_undos``), ``values.multi_step_undo`` merges
-the changes of both again, so that the result doesn't depend on the order of the steps.
+Each phase adds its conflicts and ``findings`` to ``driver.report``. If something must be skipped that was merged
+already, it is *withdrawn*: the writes are rolled back, and the phases start again without it. At the end,
+``driver.recording`` records the request, and ``side_effects.readers`` reports the commits that read a wrong value.
 """

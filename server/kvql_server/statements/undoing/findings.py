@@ -122,6 +122,9 @@ class Findings:
         for finding in others:
             self.add(finding)
 
+    def keep_only(self, group: Group) -> None:
+        self._by_field = {field: one for field, one in self._by_field.items() if one.group is group}
+
     def sections(self) -> dict[Section, list[Finding]]:
         """Return the findings of each section, the worst first."""
         found: dict[Section, list[Finding]] = {}
@@ -333,13 +336,6 @@ OUTLIVED: Final = Finding(
 def written_later(*, is_evident: bool = False) -> Finding:
     """Report a pair that goes back as a whole, although later commits have written it."""
     return Finding(Group.SAVED_AGAIN, Certainty.EVIDENT if is_evident else Certainty.POSSIBLE, "it was written later")
-
-
-def in_effect_again(revisions: Sequence[int]) -> Finding:
-    """Report changes that an earlier undo didn't revert, because a commit that is now undone had covered them."""
-    numbers = ", ".join(map(str, revisions[:_TARGETS_MAX])) + (", …" if len(revisions) > _TARGETS_MAX else "")
-    noun = "revision" if len(revisions) == 1 else "revisions"
-    return Finding(Group.NOT_UNDONE, Certainty.POSSIBLE, f"it has the changes of {noun} {numbers} again")
 
 
 def kept_conflict(reason: str) -> Finding:

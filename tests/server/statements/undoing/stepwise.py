@@ -3,10 +3,12 @@
     python -m tests.server.statements.undoing.stepwise SEED COUNT [SUBJECT]
 
 The generated work has few keys and few values, so its changes often cancel each other. The commits of the mistake are
-split into random groups, which are undone in a random order. A pair may then differ from the copy only if the last
-step that dealt with it has named it, or if a step has named it and ``undone()`` is still false for one of its commits.
-Small steps can also get past a conflict that makes the single undo skip a pair. Both must then report a conflict,
-unless a step has run with a different clause. In that case, it is enough that the single undo names the pair.
+split into random groups, which are undone in a random order. If every step uses MERGE, the data must be the same.
+
+With other clauses, a pair may differ from the copy only if the last step that dealt with it has named it, or if a step
+has named it and ``undone()`` is still false for one of its commits. Small steps can also get past a conflict that makes
+the single undo skip a pair. Both must then report a conflict, unless a step has run with a different clause. In that
+case, it is enough that the single undo names the pair.
 """
 
 from __future__ import annotations
@@ -220,6 +222,7 @@ class Scenario:
         undone = self._undone = {row[0] for row in self._store("SHOW HISTORY WHERE undone()")}
         self._story += [f"in steps: {pairs}, undone: {undone}", f"at once: {expected}"]
         written = {revision: self._written_by(revision) for revision in self._mistakes}
+        assert MERGE not in self._clause or self._clauses_differ, self.failure("the steps differ from a single undo")
         has_conflict = any(_not_undone(report) for _, report in reports)
         for place in different:
             own = {revision for revision, places in written.items() if place in places}
@@ -381,7 +384,7 @@ def play(subject: str, seed: int, number: int, kind: type[Scenario] = Scenario) 
         except AssertionError:
             raise
         except Exception as e:
-            raise AssertionError(scenario.failure(traceback.format_exc())) from e
+            raise AssertionError(scenario.failure(traceback.format_exc(limit=-3))) from e
 
 
 def main(seed: int, count: int, subjects: list[str]) -> int:

@@ -50,8 +50,8 @@ def test_an_undone_reader_is_not_reported(store: Store, script: str, statement: 
 )
 def test_a_reader_that_is_in_effect_is_reported(store: Store, script: str) -> None:
     store(script)
-    notice, *_ = store.first.result(f"RESTORE REVISION {MISTAKE}").notices
-    assert notice.message.endswith(f"revision {READER}")
+    notices = store.first.result(f"RESTORE REVISION {MISTAKE}").notices
+    assert any(one.message.startswith("computed") and one.message.endswith(f"revision {READER}") for one in notices)
 
 
 def test_the_memory_for_a_long_record_does_not_grow_with_the_number_of_tables(store: Store) -> None:

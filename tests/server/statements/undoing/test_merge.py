@@ -57,14 +57,6 @@ def test_the_table_of_the_reference(row: list[str]) -> None:
             store("ROLLBACK")
 
 
-@pytest.mark.parametrize("later", ["UPDATE m (value + 1)", "UPDATE main SET value = value + 1 WHERE key = 'm'"])
-def test_an_update_of_a_key_that_would_not_exist_is_doubted(bank: Store, later: str) -> None:
-    undo = bank.happen("RENAME KEY n TO m")
-    bank(later)
-    [notice] = said(bank, undo + MERGE)
-    assert "would not exist without the undone commits" in notice
-
-
 def test_each_row_is_decided_and_only_the_doubtful_ones_are_named(bank: Store) -> None:
     undo = bank.happen("UPDATE a SET bal = bal - 30")
     later = ["5 + bal", "100", "bal * 2", "bal + 30"]

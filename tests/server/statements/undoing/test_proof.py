@@ -21,7 +21,7 @@ def undo(mishap, clause):
         notices = mishap.store.first.result(f"{mishap.undo} {clause}").notices
     except Error as e:
         assert e.sqlstate == "55000" and clause != MERGE, (e, mishap.story)
-        notices = mishap.store.first.result(e.hint).notices
+        notices = mishap.store.first.result(e.facts["suggestion"]).notices
     pairs = mishap.pairs(mishap.store)
     right = mishap.pairs(mishap.twin)
     return {place for place in pairs | right if pairs.get(place) != right.get(place)}, notices

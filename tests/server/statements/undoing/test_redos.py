@@ -61,14 +61,12 @@ def refused(store: Store, statement: str) -> str:
 
 
 @with_each_clause
-def test_a_condition_leaves_out_a_redo_that_is_already_reverted(store: Store, clause: str) -> None:
+@pytest.mark.parametrize("statement", ["RESTORE REVISION {}", "RESTORE REVISION WHERE revision = {}"])
+def test_undoing_a_redo_that_is_already_reverted_changes_nothing(store: Store, clause: str, statement: str) -> None:
     mistake, redo = undo_and_redo(store, clause)
-    second_undo = undo(store, mistake, clause=clause)
-    (notice,) = store.first.result(f"{selecting(redo)} {clause}").notices
-    assert notice.message == f"left out revision {redo}, whose changes another undo has already reverted"
-    assert notice.reason == Reason.ALREADY_UNDONE
+    undo(store, mistake, clause=clause)
+    assert store.first.result(f"{statement.format(redo)} {clause}").row_count == 0
     assert counters(store) == [1001, 1001]
-    assert store.revision == second_undo
 
 
 @with_each_clause
@@ -77,20 +75,6 @@ def test_a_range_reverts_only_its_other_commits(store: Store, clause: str) -> No
     last = commit(store, INCREMENT)
     undo(store, mistake, clause=clause)
     store(f"RESTORE REVISION {redo} TO {last} {clause}")
-    assert counters(store) == [1001, 1001]
-
-
-@with_each_clause
-def test_a_single_revision_is_reverted_twice_only_by_force(store: Store, clause: str) -> None:
-    mistake, redo = undo_and_redo(store, clause)
-    undo(store, mistake, clause=clause)
-    statement = f"RESTORE REVISION {redo} {clause}"
-    refused(store, f"DRY RUN {statement}")
-    store(refused(store, statement))
-    assert counters(store) == [1001, 1001]
-    store(f"{statement} WITH (FORCE)")
-    assert counters(store) == [901, 901]
-    undo(store, store.revision, clause=clause)
     assert counters(store) == [1001, 1001]
 
 
@@ -144,21 +128,21 @@ def test_a_long_chain_is_followed_to_the_mistake(store: Store) -> None:
     assert counters(store) == [1001, 1001]
 
 
-def test_a_redo_of_two_mistakes_is_refused_if_one_is_undone(store: Store) -> None:
+def test_a_redo_of_two_mistakes_reverts_only_the_one_in_effect(store: Store) -> None:
     first = commit(store, MISTAKE)
     second = commit(store, "UPDATE t SET n = n + 10")
     redo = undo(store, undo(store, first, second))
     undo(store, first, clause=COUNTERS)
     assert counters(store) == [1010, 1010]
-    store(refused(store, f"{selecting(redo)} {COUNTERS}"))
+    store(f"{selecting(redo)} {COUNTERS}")
     assert counters(store) == [1000, 1000]
 
 
-def test_a_redo_is_refused_if_the_second_undo_skipped_a_row(store: Store) -> None:
+def test_a_redo_reverts_only_the_row_that_the_second_undo_skipped(store: Store) -> None:
     mistake, redo = undo_and_redo(store)
     store("UPDATE t SET n = 5000 WHERE id = 2")
     undo(store, mistake)
-    store(refused(store, f"{selecting(redo)} {COUNTERS}"))
+    store(f"{selecting(redo)} {COUNTERS}")
     assert counters(store) == [1001, 4900]
 
 
@@ -220,7 +204,13 @@ def test_counters_refuse_a_single_revision_that_is_already_undone(store: Store) 
     store(INCREMENT)
     undo(store, redo)
     assert counters(store) == [1001, 1001]
-    store(refused(store, f"RESTORE REVISION {second} {COUNTERS}"))
+    statement = f"RESTORE REVISION {second} {COUNTERS}"
+    refused(store, f"DRY RUN {statement}")
+    store(refused(store, statement))
+    assert counters(store) == [1001, 1001]
+    store(f"{statement} WITH (FORCE)")
+    assert counters(store) == [991, 991]
+    undo(store, store.revision)
     assert counters(store) == [1001, 1001]
 
 

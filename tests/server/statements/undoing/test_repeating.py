@@ -55,7 +55,8 @@ def test_changes_that_were_repeated_on_purpose_stay(store, by_range):
     assert Reason.ALREADY_UNDONE in reasons(store, f"RESTORE REVISION {revisions[0]} TO {last}" if by_range else UNDO)
     assert store(ROWS) == [(2, "free", 50), (3, "free", 50), (9, "pro", 1)]
     assert reasons(store, UNDO) == [Reason.ALREADY_UNDONE]
-    store(f"RESTORE REVISION {revisions[-1]}")  # a single revision is never left out
+    assert store.first.refusal(f"RESTORE REVISION {revisions[-1]}").reason == Reason.REVERTED_TWICE
+    store(f"RESTORE REVISION {revisions[-1]} WITH (FORCE)")
     assert len(store(ROWS)) == 2
 
 
@@ -205,10 +206,11 @@ def test_a_range_can_include_an_undo_that_wrote_nothing(store):
     assert undone(store) == [last]  # the range has reverted the first undo too
 
 
-def test_an_undo_that_skips_everything_makes_no_commit(store):
+def test_an_undo_that_skips_everything_is_recorded_once(store):
     revision = mistake(store, "UPDATE t SET plan = 'free'")
-    store(f"UPDATE t SET plan = 'team'; {MERGE}")
-    assert mistake(store, "DELETE FROM t") == revision + 2
+    store(f"UPDATE t SET plan = 'team'; {MERGE}; {MERGE}")
+    assert store("SHOW HISTORY WHERE undone() OR partly_undone()") == []
+    assert mistake(store, "DELETE FROM t") == revision + 3
 
 
 def test_only_the_skipped_members_are_retried(store):
@@ -267,13 +269,13 @@ def test_reverting_an_undo_makes_its_changes_eligible_again(store, redo, clause)
 
 @pytest.mark.parametrize("rename", ["", "ALTER TABLE t RENAME credit TO balance"])
 @pytest.mark.parametrize("retry", ["ON CONFLICT DO UPDATE", "COUNTERS (t.credit)"])
-def test_reverting_a_partial_undo_makes_only_its_own_fields_eligible(store, retry, rename):
+def test_a_commit_stays_undone_while_its_retry_stands(store, retry, rename):
     revision = mistake(store, "UPDATE t SET plan = 'free', credit = 75 WHERE id = 1")
     store(f"UPDATE t SET credit = 76 WHERE id = 1; {MERGE}")
     partial_undo = store.revision
     store(f"{UNDO} {retry}")
     store(f"RESTORE REVISION {partial_undo}")
-    assert undone(store) == [partial_undo]
+    assert undone(store) == [revision, partial_undo]
     store(f"UPDATE t SET credit = 75 WHERE id = 1; {rename}")  # this time on purpose
     store(MERGE)
     assert store(ROWS)[0] == (1, "pro", 75)
@@ -317,7 +319,7 @@ def test_a_dry_run_or_a_rollback_records_nothing(store):
 
 
 def test_an_undo_without_a_record_gets_a_warning(store, monkeypatch):
-    async def record_nothing(self, report):
+    async def record_nothing(*_):
         pass
 
     revision = mistake(store, "DELETE FROM t WHERE id = 1")
@@ -340,12 +342,15 @@ def test_purge_leaves_no_trace_of_a_skipped_row(tmp_path):
             con.execute(f"RESTORE REVISION {revision} ON CONFLICT MERGE")
         assert con.execute("SHOW HISTORY WHERE undone()").fetchall() == []
         con.execute("PURGE FROM main WHERE key = 'secretkey'")
+        con.execute(f"RESTORE REVISION {revision} ON CONFLICT MERGE")
         assert [row[0] for row in con.execute("SHOW HISTORY WHERE undone()")] == [revision]
         assert not [path for path in tmp_path.rglob("*") if path.is_file() and b"secret" in path.read_bytes()]
 
 
 def test_a_long_record_is_not_cut():
-    record = undo_records.UndoRecord(set(Random(1).sample(range(10**9), 8_000)), {"a b.c": {3, 4}}, {})
+    choice = undo_records.Choice(4, frozenset({("a b.c", 3), ("a b.c", "x, y")}))
+    choices = dict.fromkeys(Random(1).sample(range(10**9), 8_000), choice)
+    record = undo_records.UndoRecord(choices, {7}, {"a b.c"}, skipped={"a b.c": {3, 4}}, untouched={3})
     statement = commit_statement_format.line_of(["t"], "DELETE FROM t", "d")
     lines = commit_statement_format.added(commit_statement_format.added("", record.line), statement)
     assert lines == record.line + statement

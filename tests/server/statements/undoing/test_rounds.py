@@ -10,7 +10,7 @@ from random import Random
 import pytest
 from kvql_server.catalog.auth import Principal
 from kvql_server.executor import step
-from kvql_server.statements.show_history.undone import Replay
+from kvql_server.statements.show_history.undone import Requests
 from kvql_server.system.user_limits import Account
 
 from kvql.errors import Error
@@ -152,7 +152,7 @@ def test_no_amount_is_lost_or_subtracted_twice(clause):
 
 @pytest.mark.parametrize("condition", ["unreviewed() AND NOT undone()", "NOT undone() AND unreviewed()"])
 def test_a_review_does_not_replay_the_undos_of_accepted_work(condition, monkeypatch):
-    """Replaying a partial undo reads the whole table, which every later review would otherwise pay for."""
+    """Every later review would otherwise pay for all the undos before it."""
     undo = "RESTORE REVISION WHERE unreviewed() ON CONFLICT DO NOTHING"
     remaining = f"SELECT revision FROM (SHOW HISTORY WHERE {condition})"
     with closing(Supervision(SUBJECTS["counters"], 0, None)) as account:
@@ -165,7 +165,14 @@ def test_a_review_does_not_replay_the_undos_of_accepted_work(condition, monkeypa
         assert store(remaining) == [(partly_undone,)]
         account._accept()
 
-        monkeypatch.setattr(Replay, "_row_histories", lambda *_: pytest.fail("the whole table was read"))
+        accepted = store.revision
+        find_left = Requests._find_left
+
+        def check_only_new_undos(requests):
+            assert all(undo > accepted for undo in requests.undos)
+            find_left(requests)
+
+        monkeypatch.setattr(Requests, "_find_left", check_only_new_undos)
         assert store(remaining) == []
         account._as_agent("UPDATE stock SET value = 9")
         assert store(remaining) == [(store.revision,)]

@@ -1,4 +1,4 @@
-"""Undoing commits in several steps ends with the same data as undoing them at once, or reports the rows that differ."""
+"""Undoing commits in several steps ends with the same data as undoing them at once."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 from kvql_server.sql.history.undo_records import UndoRecord
-from kvql_server.statements.undoing.driver import recording
-from kvql_server.statements.undoing.driver.earlier_undos import EarlierUndos
+from kvql_server.statements.show_history.undone import Requests
+from kvql_server.statements.undoing.driver import statement as undo_statement
 from kvql_server.statements.undoing.values.trails import Trails
 
 from kvql import errors
@@ -68,14 +68,14 @@ def doubts(notices: list[Notice]) -> str:
 
 @contextmanager
 def as_release_09() -> Iterator[None]:
-    """Make undos that reopen no rows, and that don't record their clauses."""
+    """Make undos that know of no others, and whose records don't let a later undo merge their commits again."""
 
-    async def find_nothing(*_: object) -> None:
+    async def find_nothing(*_: object, **__: object) -> None:
         pass
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(EarlierUndos, "find", find_nothing)
-        patch.setattr(recording, "UndoRecord", lambda *parts, clauses: UndoRecord(*parts))
+        patch.setattr(Requests, "read", find_nothing)
+        patch.setattr(undo_statement, "UndoRecord", lambda *parts: UndoRecord(*parts, is_repeatable=False))
         yield
 
 
@@ -98,28 +98,28 @@ def test_mistakes_and_their_undos_can_alternate(subject: str, count: int) -> Non
     ("subject", "seed", "number"), [("pairs", 23, 60), ("pairs", 23, 132), ("pairs", 201, 340), ("documents", 205, 531)]
 )
 def test_a_skipped_row_is_not_forgotten_by_a_later_step(subject: str, seed: int, number: int) -> None:
-    assert play(subject, seed, number) is Verdict.REPAIRED
+    assert play(subject, seed, number) is Verdict.SAME
 
 
 @pytest.mark.parametrize(
     ("subject", "seed", "number", "verdict"),
     [
         pytest.param("rows", 9101, 8, Verdict.SAME, id="a reloaded row gets another primary key"),
-        pytest.param("rows", 9102, 552, Verdict.REPORTED, id="an earlier undo has recreated a deleted row"),
+        pytest.param("rows", 9102, 552, Verdict.SAME, id="an earlier undo has recreated a deleted row"),
         pytest.param("foreign keys", 9102, 538, Verdict.SAME, id="a parent is updated, deleted and reloaded"),
-        pytest.param("sets", 203, 933, Verdict.REPORTED, id="an unrelated set has the same size"),
+        pytest.param("sets", 203, 933, Verdict.SAME, id="an unrelated set has the same size"),
         pytest.param("sets", 9105, 197, Verdict.SAME, id="a write without effect precedes a set"),
         pytest.param("pairs", 9105, 980, Verdict.SAME, id="a counter is created as zero and incremented"),
-        pytest.param("pairs", 9105, 1868, Verdict.REPAIRED, id="a half-skipped rename is undone and redone"),
+        pytest.param("pairs", 9105, 1868, Verdict.SAME, id="a half-skipped rename is undone and redone"),
         pytest.param("foreign keys", 9105, 1338, Verdict.REPORTED, id="only the single undo has a clause"),
         pytest.param("foreign keys", 7731, 674, Verdict.SAME, id="the undo starts again after reopening a row"),
-        pytest.param("foreign keys", 2, 1077, Verdict.REPORTED, id="the repeated undo starts again"),
-        pytest.param("rows", 7733, 968, Verdict.REPAIRED, id="the old key of a moved row is named"),
-        pytest.param("rows", 1, 16, Verdict.REPAIRED, id="one transaction restores a row and deletes it again"),
+        pytest.param("foreign keys", 2, 1077, Verdict.SAME, id="the repeated undo starts again"),
+        pytest.param("rows", 7733, 968, Verdict.SAME, id="the old key of a moved row is named"),
+        pytest.param("rows", 1, 16, Verdict.SAME, id="one transaction restores a row and deletes it again"),
         pytest.param("foreign keys", 3, 6274, Verdict.SAME, id="a reopened row is deleted but keeps a change"),
-        pytest.param("sets", 4, 9063, Verdict.REPAIRED, id="an undo wrote the row for another of its changes"),
-        pytest.param("sets", 4, 12948, Verdict.REPORTED, id="a set is removed between two selected changes"),
-        pytest.param("lists", 50104, 919, Verdict.REPAIRED, id="the removal between two selected changes is undone"),
+        pytest.param("sets", 4, 9063, Verdict.SAME, id="an undo wrote the row for another of its changes"),
+        pytest.param("sets", 4, 12948, Verdict.SAME, id="a set is removed between two selected changes"),
+        pytest.param("lists", 50104, 919, Verdict.SAME, id="the removal between two selected changes is undone"),
     ],
 )
 def test_scenarios_that_once_failed(subject: str, seed: int, number: int, verdict: Verdict) -> None:
@@ -145,12 +145,13 @@ def test_changes_that_cancel_each_other(store: Store, changes: tuple[str, str], 
     assert undone(store) == [first, second]
 
 
-def test_undoing_a_write_without_effect_makes_no_commit(store: Store) -> None:
-    _, repetition, last = commit(store, HOLD, HOLD, REOPEN)
-    store(f"RESTORE REVISION {last}")
-    before = store.revision
-    store(f"RESTORE REVISION {repetition}")
-    assert store.revision == before
+def test_undoing_a_write_without_effect_is_recorded(store: Store) -> None:
+    before = data(store)
+    first, repetition, last = commit(store, HOLD, HOLD, REOPEN)
+    for revision in (last, repetition, first):
+        store(f"RESTORE REVISION {revision} {MERGE}")
+    assert data(store) == before
+    assert undone(store) == [first, repetition, last]
 
 
 def test_the_preview_shows_no_deletions(store: Store) -> None:
@@ -191,15 +192,13 @@ def test_a_change_counts_as_undone_only_while_its_repair_stands(store: Store, cl
 
 
 @pytest.mark.parametrize("changes", [CANCELLING["delete and reload"], CANCELLING["set and set back"]])
-def test_a_row_that_cannot_be_reopened_is_reported_and_retried(store: Store, changes: tuple[str, str]) -> None:
-    before = store("SELECT id, state FROM t ORDER BY id")
+def test_columns_can_change_between_the_steps(store: Store, changes: tuple[str, str]) -> None:
+    before = data(store)
     first, second = commit(store, *changes)
     undo(store, first)
     store("ALTER TABLE t RENAME n TO number")
-    assert f"t (id)=(1): it has the changes of revision {first} again" in doubts(undo(store, second))
-    assert undone(store) == [second]
-    undo(store, first, second)
-    assert store("SELECT id, state FROM t ORDER BY id") == before
+    assert not doubts(undo(store, second))
+    assert data(store) == before
     assert undone(store) == [first, second]
 
 
@@ -227,7 +226,8 @@ def test_a_mistake_that_was_made_between_the_steps(store: Store, changes: tuple[
 
 
 @pytest.mark.parametrize("is_older", [True, False])
-def test_the_undo_of_another_change_does_not_hide_a_revived_deletion(store: Store, is_older: bool) -> None:
+def test_the_undo_of_another_change_does_not_bring_back_the_deletion(store: Store, is_older: bool) -> None:
+    before = data(store)
     changes = ["DELETE FROM t", RELOAD]
     changes.insert(0 if is_older else 2, "UPDATE t SET n = 1")
     revisions = commit(store, *changes)
@@ -236,8 +236,9 @@ def test_the_undo_of_another_change_does_not_hide_a_revived_deletion(store: Stor
     undo(store, update)
     undo(store, first)
     store("ALTER TABLE t RENAME n TO number")
-    assert "t (id)=(1)" in doubts(undo(store, second))
-    assert first not in undone(store)
+    undo(store, second)
+    assert data(store) == before
+    assert first in undone(store)
 
 
 @pytest.mark.parametrize("changes", [CANCELLING["delete and reload"], CANCELLING["set and set back"]])
@@ -245,30 +246,34 @@ def test_the_undo_of_another_change_does_not_hide_a_revived_deletion(store: Stor
 def test_a_later_mistake_and_its_undo_do_not_hide_a_revived_change(
     store: Store, changes: tuple[str, str], later: str
 ) -> None:
+    before = data(store)
     first, second = commit(store, *changes)
     undo(store, first)
     undo(store, *commit(store, later))
     store("ALTER TABLE t RENAME n TO number")
-    assert f"t (id)=(1): it has the changes of revision {first} again" in doubts(undo(store, second))
-    assert first not in undone(store)
+    undo(store, second)
+    assert data(store) == before
+    assert first in undone(store)
 
 
-def test_a_write_for_a_newer_change_does_not_hide_a_revived_update(store: Store) -> None:
+def test_a_write_for_a_newer_change_does_not_bring_back_the_update(store: Store) -> None:
+    before = data(store)
     first, second, third = commit(store, HOLD, "UPDATE t SET state = 'lost'", "UPDATE t SET state = 'found'")
     undo(store, first, third)
     store("ALTER TABLE t RENAME n TO number")
-    assert f"t (id)=(1): it has the changes of revision {first} again" in doubts(undo(store, second))
-    undo(store, first, second, third)
-    assert store("SELECT DISTINCT state FROM t") == [("open",)]
+    undo(store, second)
+    assert data(store) == before
 
 
-def test_a_deletion_is_revived_even_if_an_undo_has_reopened_its_row(store: Store) -> None:
+def test_a_deletion_stays_undone_after_another_step_has_written_its_row(store: Store) -> None:
+    before = data(store)
     first, second, third = commit(store, "DELETE FROM t", RELOAD, "DELETE FROM t")
     undo(store, first)
     undo(store, third)
     store("ALTER TABLE t RENAME n TO number")
-    assert f"t (id)=(1): it has the changes of revision {first} again" in doubts(undo(store, second))
-    assert first not in undone(store)
+    undo(store, second)
+    assert data(store) == before
+    assert first in undone(store)
 
 
 @pytest.mark.parametrize(("other", "stays"), [("bob", True), ("eve", False)])
@@ -307,17 +312,13 @@ def test_a_deletion_is_merged_again_after_a_transient_row_is_undone(store: Store
     ],
 )
 @pytest.mark.parametrize("updates", [[], ["UPDATE t SET state = 'held' WHERE id < 3"]])
-def test_a_deletion_is_revived_in_a_row_that_stays_deleted(store: Store, updates: list[str], script: str) -> None:
+def test_a_deletion_stays_undone_with_a_row_that_came_and_went(store: Store, updates: list[str], script: str) -> None:
     before = data(store)
     *mistakes, insert = commit(store, *updates, "DELETE FROM t WHERE id < 3", RELOAD)
     undo(store, *mistakes)
     [delete] = commit(store, "DELETE FROM t WHERE id = 1")
     store("ALTER TABLE t RENAME n TO number")
-    statements = script.format(insert=insert, delete=delete).split("; ")
-    notices = [notice for statement in statements for notice in store.first.result(statement).notices]
-    assert "t (id)=(1): it has the changes of revision" in doubts(notices)
-    assert undone(store) == [insert, delete]
-    undo(store, *mistakes, insert, delete)
+    store(script.format(insert=insert, delete=delete))
     assert data(store) == before
     assert undone(store) == [*mistakes, insert, delete]
 
@@ -329,8 +330,7 @@ def test_a_transaction_whose_undos_cancel_each_other_keeps_its_record(store: Sto
     [delete] = commit(store, "DELETE FROM t WHERE id < 3")
     store("ALTER TABLE t RENAME n TO number")
     store(f"BEGIN; RESTORE REVISION {delete}; RESTORE REVISION {insert}; COMMIT")
-    assert undone(store) == [insert, delete]
-    store(f"RESTORE REVISION {first} {MERGE}")
+    assert undone(store) == [first, insert, delete]
     assert data(store) == before
 
 
@@ -375,9 +375,8 @@ def test_the_last_copy_of_a_moved_row_stays(store: Store) -> None:
     move = "UPDATE t SET id = CASE id WHEN 1 THEN 9 ELSE id END, n = 7"
     first, second = commit(store, move, "UPDATE t SET state = 'held' WHERE id = 9")
     undo(store, first)
-    undo(store, second)
     assert store("SELECT id FROM t ORDER BY id") == [(2,), (3,), (9,)]
-    undo(store, first)
+    undo(store, second)
     assert store("SELECT id, n FROM t ORDER BY id") == [(1, 0), (2, 0), (3, 0)]
 
 
@@ -431,26 +430,11 @@ def test_a_first_step_by_release_09_is_completed(store: Store, changes: tuple[st
     assert data(store) == before
 
 
-@with_cancelling_changes
-def test_two_steps_by_release_09_get_a_warning(store: Store, changes: tuple[str, str]) -> None:
-    before = data(store)
-    first, second = commit(store, *changes)
+@pytest.mark.parametrize("clause", [MERGE, "COUNTERS (t.n)"])
+def test_what_an_older_release_has_reverted_is_not_reverted_again(store: Store, clause: str) -> None:
+    first, second = commit(store, "UPDATE t SET n = n + 100", "UPDATE t SET n = n + 10")
     with as_release_09():
         undo(store, first)
-        undo(store, second)
-    assert data(store) != before
-    (notice,) = store.first.result("SHOW HISTORY WHERE undone()").notices
-    assert f"may not be completely undone (revision {first})" in doubts([notice])
-    assert notice in undo(store, first, second)
-    store(notice.hint.partition("DRY RUN ")[2])
-    assert data(store) == before
-    assert not store.first.result("SHOW HISTORY WHERE undone()").notices
-
-
-@pytest.mark.parametrize("changes", [(HOLD, "UPDATE t SET n = 1"), ("UPDATE t SET n = n + 1",) * 2, (REMOVE, HOLD)])
-def test_independent_steps_by_release_09_get_no_warning(store: Store, changes: tuple[str, str]) -> None:
-    first, second = commit(store, *changes)
-    with as_release_09():
-        undo(store, first)
-        undo(store, second)
-    assert not store.first.result("SHOW HISTORY WHERE undone()").notices
+    undo(store, first, second, clause=clause)
+    assert store("SELECT DISTINCT n FROM t") == [(0,)]
+    assert undone(store) == [first, second]

@@ -3,5 +3,5 @@
 Start with ``statement``. ``selection`` chooses the commits and divides them into parts that one merge can undo, and
 ``phase_runner`` runs the phases for each part. ``commits`` finds what the commits changed, and ``rights`` checks the
 user's privileges. ``report`` collects the conflicts and findings, ``advice`` turns conflicts into an error with a hint,
-and ``recording`` records what was reverted.
+and ``recording`` records the request. ``related`` finds the earlier requests that must be merged again.
 """

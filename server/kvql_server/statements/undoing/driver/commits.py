@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Collection, Iterable
 from contextlib import AbstractContextManager, closing
-from itertools import compress
 from operator import itemgetter
 from typing import Final
 
@@ -20,16 +19,15 @@ from kvql_server.catalog.records import NAMESPACE, first_name
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Change, Removed, Snapshot, members_storage
 from kvql_server.engines.definitions import ERASED_KEY
 from kvql_server.model import commit_statement_format
-from kvql_server.model.sameness import is_same_value
 from kvql_server.request.context import Call
 from kvql_server.request.running_request import PIECE_ROWS
 from kvql_server.sql.history import erased, erased_versions, retention
-from kvql_server.statements.show_history.undone import Reverted
+from kvql_server.sql.history.undo_records import Choice
+from kvql_server.statements.show_history.undone import Request, Requests
 from kvql_server.statements.undoing.catalog import catalogs
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id, Relation, Sides
 from kvql_server.statements.undoing.catalog.enum_labels import Renamings
 from kvql_server.statements.undoing.driver import lost
-from kvql_server.statements.undoing.driver.earlier_undos import EarlierUndos
 from kvql_server.statements.undoing.driver.selection import Part
 from kvql_server.transaction import Transaction
 
@@ -65,11 +63,17 @@ class Commits:
         first, self.last, self.is_mixed = part or whole
         self.before = first - 1
         self.chosen = chosen
-        self.reverted = Reverted()
-        """The changes that the statement leaves out, because earlier undos have reverted them."""
-        self.earlier = EarlierUndos(transaction, call.work)
-        self.clauses = f"{command.on_conflict}{'c' if command.counters else ''}"
-        """How the statement resolves conflicts, as its record spells it."""
+        self.requests = Requests(transaction.snapshot, call.work)
+        self.request = Request(self.requests.own, Choice(command.on_conflict))
+        """The request of the statement itself."""
+        self.revisited: Collection[int] = ()
+        """The chosen commits whose requests the statement withdraws. Their rows are merged, but their changes stay."""
+        self.held_back: Collection[int] = ()
+        """The commits of earlier requests that are left, and that the statement can't retry."""
+        self.skips = command.on_conflict in (command.DO_NOTHING, command.KEEP_LATER, command.MERGE)
+        """Whether a conflict leaves a part as it is, rather than fail the statement."""
+        self.sizes = defaultdict[str, dict[int, int]](dict)
+        """For each table, the number of pairs that each commit has changed."""
         self.definers: dict[int, str] = {}
         """The statements of the commits that have changed definitions."""
         self.has_undo = False
@@ -77,6 +81,8 @@ class Commits:
         self.has_other_parts = False
         self.follows_writes = bool(transaction.writes)
         """Whether the transaction has written before the statement."""
+        self.open_lines = transaction.writes.statements if self.follows_writes else ""
+        """The statements of these writes."""
         self.title = "the matching commits" if command.whole_history else whole.title
         self.written: list[Id] = []
         """The namespaces whose pairs the commits changed."""
@@ -97,11 +103,10 @@ class Commits:
         self.staying: dict[str, set[str]] = {}
         """For some storages, the keys of inserted rows that may have come out of a table without history. They may be
         the last copies, so they stay."""
-        self._skips = command.on_conflict in (command.DO_NOTHING, command.KEEP_LATER, command.MERGE)
         self.traces = lost.Traces()
         self._erased = 0
         self._found = bytearray()
-        """For each of the revisions, whether the history of any namespace has it."""
+        """For each of the revisions, whether the history of any namespace has it. An expiry has the value 2."""
         self._storages: set[str] = set()
         self._defined_from = 0
         """The oldest revision whose definitions are known."""
@@ -141,7 +146,7 @@ class Commits:
             await self._note_expiries(members_storage(storage))
         if self.lacks_definitions:
             await self._check_same_definitions()
-        if 1 not in self._found:
+        if self._found.count(0) == len(self._found):
             raise await self._without_history(existed.values())
         await self._leave_out_lost(existed, defines=defines)
         await self._find_needed_names()
@@ -195,7 +200,7 @@ class Commits:
             elif gaps:
                 doubtful.append(self.title_of(relation))
         has_rest = defines or bool(self.written)
-        if reasons and not (self._skips and has_rest):
+        if reasons and not (self.skips and has_rest):
             raise self.missing(reasons[0], _SKIP if has_rest else _LIST)
         self.lost_changes += [Notice(f"skipped the changes to one table: {reason}") for reason in reasons]
         if doubtful:
@@ -287,7 +292,7 @@ class Commits:
             for commit in page:
                 if self.chosen is not None and commit.revision not in self.chosen:
                     continue
-                self._found[commit.revision - self.before - 1] = 1
+                self._found[commit.revision - self.before - 1] = 2 if commit.expired else 1
                 self.began_at = min(self.began_at, commit.meta.time)
                 if not commit.expired:
                     is_written = True
@@ -295,9 +300,14 @@ class Commits:
                     self._erased += commit.erased
                     if commit.erased:
                         await erased_versions.check_undo(self.transaction, self.call, storage, commit.revision)
-                    self.has_undo |= commit_statement_format.UNDO_RECORD in commit.meta.statements
+                    if commit_statement_format.UNDO_RECORD in commit.meta.statements:
+                        self.has_undo |= (
+                            storage != SYSTEM_NAMESPACE or self.user.is_admin or self.user.name == commit.meta.user
+                        )
                     if storage == SYSTEM_NAMESPACE:
                         self.definers[commit.revision] = commit.meta.statements
+                    else:
+                        self.sizes[storage][commit.revision] = commit.inserted + commit.updated + commit.deleted
                     self.traces.add(commit.revision, commit.meta.statements)
                     if commit.meta.statements and commit.revision <= self._defined_from:
                         self._has_lost_definitions = True
@@ -309,7 +319,8 @@ class Commits:
         async for page in self.transaction.snapshot.commits(members, self.before, self.last):
             await self.call.work.turn()
             for commit in page if self.chosen is None else ():
-                self._found[commit.revision - self.before - 1] = 1
+                at = commit.revision - self.before - 1
+                self._found[at] = self._found[at] or 2
 
     def has_written(self, storage: str) -> bool:
         return storage in self._storages
@@ -375,12 +386,42 @@ class Commits:
 
     @property
     def revisions(self) -> list[int]:
-        """The commits of this part that are in the history. Call ``read`` first."""
-        return list(compress(range(self.before + 1, self.last + 1), self._found))
+        """The commits of this part that are in the history, apart from expiries. Call ``read`` first."""
+        return [revision for revision, kind in enumerate(self._found, self.before + 1) if kind == 1]
 
     def is_chosen(self, revision: int) -> bool:
         """Return whether the statement undoes a commit, in this part or in another."""
-        return self.before < revision <= self.last if self.chosen is None else revision in self.chosen
+        if self.chosen is None:
+            return self.before < revision <= self.last
+        return revision in self.chosen and revision not in self.revisited
+
+    def visits(self, revision: int) -> bool:
+        """Return whether this part merges the rows of a commit."""
+        return self.before < revision <= self.last and (self.chosen is None or revision in self.chosen)
+
+    def is_plain(self, revision: int) -> bool:
+        """Return whether this part undoes a commit that no earlier undo has had to do with."""
+        is_own = self.visits(revision) and self.requests.standing.get(revision, self.request) == self.request
+        return is_own and not self.requests.undos
+
+    def stays(self, revision: int) -> bool:
+        """Return whether a commit is neither requested nor an undo that is merged again."""
+        record = self.requests.undos.get(revision)
+        return not (self.is_chosen(revision) or revision in self.requests.standing or (record and record.is_repeatable))
+
+    def has_earlier_undos(self, storage: str) -> bool:
+        """Return whether an undo that the statement doesn't simply revert may have had to do with a table."""
+        standing = self.requests.standing
+        return any(
+            (storage in record.storages or not record.is_repeatable) and standing.get(undo) != self.request
+            for undo, record in self.requests.undos.items()
+        )
+
+    def dropped_by_undo(self, id: Id) -> bool:
+        """Return whether an undo has dropped a table that only the commits of earlier requests have written."""
+        standing = self.requests.standing
+        is_own = any(standing.get(revision) == self.request for revision in self.sizes.get(id[0], ()))
+        return not is_own and any(id[0] in record.dropped for record in self.requests.undos.values())
 
     def snapshot(self, revision: int) -> AbstractContextManager[Snapshot]:
         return closing(self.call.engine.snapshot(revision, pause=self.call.work.turn))
@@ -392,31 +433,5 @@ class Commits:
             await self.call.work.turn()
             if storage in self.staying:
                 page = [change for change in page if change.key not in self.staying[storage]]
-            if self.last in self.reverted.partly:  # then all commits of this part are retried
-                page = [change for change in page if self._remains(storage, change.key)]
             async for piece in self.call.work.pieces(page, PIECE_ROWS if self.call.work.yields else len(page) or 1):
                 yield piece
-
-    async def is_without_effect(self) -> bool:
-        """Return whether this is a single commit that has only rewritten pairs unchanged. Call ``read`` first."""
-        if self.last != self.before + 1:
-            return False
-        for storage in self._storages:
-            async for page in self.transaction.snapshot.changes(storage, self.before, self.last):
-                await self.call.work.turn()
-                if not all(map(_is_rewrite, page)):
-                    return False
-        return True
-
-    def _remains(self, storage: str, key: str) -> bool:
-        rows = self.reverted.rows.get(storage)
-        revisions = self.reverted.intact.get(storage, ()) if rows is None else rows.get(key, ())
-        return any(revision in revisions for revision in range(self.before + 1, self.last + 1))
-
-
-def _is_rewrite(change: Change) -> bool:
-    old = change.previous
-    new = change.entry
-    if old is None or new is None:
-        return False
-    return old.expires_at == new.expires_at and is_same_value(old.value, new.value)

@@ -10,7 +10,7 @@ from typing import Final
 from kvql_server.model.commit_statement_format import call_of
 from kvql_server.statements.show_history.bulk_call_grouping import commits_of
 from kvql_server.statements.show_history.history_visibility import Sight
-from kvql_server.statements.show_history.undone import Replay
+from kvql_server.statements.show_history.undone import Requests
 from kvql_server.statements.undoing.driver.commits import Commits
 
 _NEARBY: Final = 16
@@ -34,7 +34,7 @@ async def find(commits: Commits, statements: Iterable[tuple[int, str]]) -> list[
 
 
 async def _with_remaining_commits(commits: Commits, sight: Sight, call_ids: Collection[str], since: int) -> set[str]:
-    """Return the calls that have a commit which is neither chosen nor already undone."""
+    """Return the calls that have a commit which is neither chosen nor already requested."""
     chosen = range(commits.before + 1, commits.last + 1) if commits.chosen is None else commits.chosen
     first = min(chosen)
     last = max(chosen)
@@ -51,11 +51,12 @@ async def _with_remaining_commits(commits: Commits, sight: Sight, call_ids: Coll
             async for revision, (call_id, _) in others:
                 if revision in chosen or call_id in partial:
                     continue
-                # ``earlier`` has already looked for undos from the first chosen commit on
-                may_be_undone = commits.earlier.oldest > 0 or revision < first - 1
+                # the statement has already looked for undos from the first chosen commit on
+                may_be_undone = bool(commits.requests.undos) or revision < first - 1
                 if may_be_undone and revision <= replayed_after:
-                    replay = await Replay.read(sight, after, commits.transaction.writes)
-                    undone = (await replay.run()).commits
+                    requests = Requests(sight.snapshot, commits.call.work)
+                    await requests.read(sight.tables.keys(), (), after, open_lines=commits.open_lines)
+                    undone = requests.standing.keys()
                     replayed_after = after
                 if revision not in undone:
                     partial.add(call_id)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 
 from kvql.result import Notice
-from kvql_server.engines.base import SYSTEM_NAMESPACE, members_storage
+from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model import commit_statement_format
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.undoing.catalog import definitions, sequences
@@ -19,8 +19,8 @@ from kvql_server.statements.undoing.driver.report import Again, Conflict, Refuse
 from kvql_server.statements.undoing.findings import Group
 from kvql_server.statements.undoing.side_effects import moves, rows_left_inconsistent, together
 from kvql_server.statements.undoing.side_effects.constraint_conflicts import Dependencies
-from kvql_server.statements.undoing.values.counters import Counters
 from kvql_server.statements.undoing.values.namespace_undo import PairUndo, Undos
+from kvql_server.statements.undoing.values.renames import Renames
 from kvql_server.statements.undoing.values.schema_epochs import Epochs
 from kvql_server.transaction.write_set import Mark
 
@@ -53,26 +53,22 @@ class PartUndo:
         self._defines = bool(self._changed) or any(
             map(sequences.is_changed, sequences.matched(commits.catalogs).values())
         )
-        if not (self._defines or commits.written or self._schemas.has_changes) and commits.chosen is None:
+        if not (self._defines or commits.written or self._schemas.has_changes or commits.has_undo or commits.chosen):
             await commits.skip_erasure()
         return await rights.check(commits, self._changed)
 
-    async def run(self, counters: Counters, lost: Sequence[moves.Item]) -> Report:
+    async def run(self, lost: Sequence[moves.Item]) -> Report:
         """``lost`` is the data that the newer parts have not brought back."""
         transaction = self._transaction
         withdrawn = Withdrawn()
         mark = transaction.writes.mark()
         guarded = transaction.guards.mark()
         ranges = set(transaction.guards.reads.ranges)
-        earlier = self.commits.earlier
-        reopened = earlier.reopened  # by the newer parts
         try:
             while True:
-                report = Report(self._call, withdrawn)
-                # the rows that an abandoned attempt has reopened would look as if their changes cancelled out
-                earlier.reopened = {storage: dict(rows) for storage, rows in reopened.items()}
+                report = Report(self.commits, withdrawn)
                 try:
-                    await self._attempt(report, counters, lost)
+                    await self._attempt(report, lost)
                 except Refused:
                     raise await advice.refusal(self.commits, report) from None
                 except Again:
@@ -118,7 +114,7 @@ class PartUndo:
             message = "only row changes are undone, because an older KVQL release did not record schema changes"
             report.notices.append(Notice(message))
 
-    async def _attempt(self, report: Report, counters: Counters, lost: Sequence[moves.Item]) -> None:
+    async def _attempt(self, report: Report, lost: Sequence[moves.Item]) -> None:
         schema, commits = self._schema, self.commits
         await self._schemas.begin(report)
         if report.skips:
@@ -134,8 +130,11 @@ class PartUndo:
         self._skip_dropped(report)
         ids = [id for id in dict.fromkeys([*commits.written, *installed]) if id in target.relations]
         names = {id: target.relations[id].name for id in ids}
-        undos = Undos(schema, commits, report, counters)
+        undos = Undos(schema, commits, report, self._epochs)
         tables = [undo for name in names.values() if (undo := await undos.named(name))]
+        renames = Renames(commits, report, undos, list(target.relations.values()))
+        await renames.run(tables)
+        tables += [undo for undo in renames.tables.values() if undo not in tables]
         self._copies = moves.Copies(commits, report, tables, target.relations)
         await self._undo_rows(report, tables)
         validations = {id: Validation(schema, commits, report, id, name) for id, name in names.items()}
@@ -143,7 +142,7 @@ class PartUndo:
             await validation.build()
         report.settle()
         for undo in tables:
-            await Dependencies(commits, report, undos, undo).check()
+            await Dependencies(commits, report, undos, undo, of_rewound=False).check()
         report.settle()
         for id in installed:
             await validations[id].check(target.undone_rules.get(id, set()))
@@ -152,6 +151,9 @@ class PartUndo:
             skipped = [*lost, *await self._copies.lost()] if report.skips else []
             await self._copies.keep([*skipped, *await self._copies.removed_by_others()])
             report.settle()
+        for undo in tables:
+            await Dependencies(commits, report, undos, undo, of_rewound=True).check()
+        report.settle()
         await rows_left_inconsistent.report_all(commits, report, {undo.id: undo for undo in tables}, target.relations)
         report.outdated = rows_left_inconsistent.outdated_views(commits, target.relations)
         await self._schemas.finish(report, names.values())
@@ -167,9 +169,9 @@ class PartUndo:
         _, after, now = commits.catalogs
         for id in commits.written:
             was_wanted = commits.is_mixed or id in after.live or id in report.withdrawn
-            if id[0] in commits.staying or (was_wanted and id in now.dropped and id not in target.relations):
-                for storage in (id[0], members_storage(id[0])):
-                    report.unreverted.add_commits(storage, commits.revisions)
+            is_gone = id in now.dropped and id not in target.relations and not commits.dropped_by_undo(id)
+            if id[0] in commits.staying or (was_wanted and is_gone):
+                report.unreverted.add_commits(id[0], commits.sizes[id[0]])
         names = {one.namespace for one in report.skipped.first if one.key is None and not one.is_repaired}
         for id in self._changed:
             own = {table.name for catalog in commits.catalogs if (table := catalog.stored(id))}
@@ -194,12 +196,17 @@ class PartUndo:
         commits = self.commits
         _, after, now = commits.catalogs
         for id in commits.written:
-            if (commits.is_mixed or id in after.live) and id in now.dropped and id not in report.withdrawn:
+            if (
+                (commits.is_mixed or id in after.live)
+                and id in now.dropped
+                and id not in report.withdrawn
+                and not commits.dropped_by_undo(id)
+            ):
                 report.skip(Conflict(now.dropped[id].name, "it was dropped later"))
 
     async def _undo_rows(self, report: Report, tables: Sequence[PairUndo]) -> None:
         for undo in tables:
-            await undo.run(self._epochs)
+            await undo.run()
             await moves.skip_together(self.commits, report, undo)
         report.settle()
 

@@ -20,7 +20,6 @@ from kvql_server.sql.expressions.text import text
 from kvql_server.sql.expressions.trees import Node, terms_of, walk
 from kvql_server.statements.show_history.named_keys import NamedKeys
 from kvql_server.statements.undoing.driver import advice
-from kvql_server.statements.undoing.driver.redos import Repetition, revision_names
 from kvql_server.statements.undoing.driver.report import Tally
 
 _Command = pb.RestoreRevisionCommand
@@ -89,13 +88,9 @@ def _condition_of(command: _Command) -> str:
     return " AND ".join(terms)
 
 
-def reverted_twice(command: _Command, title: str, repetition: Repetition) -> Error:
-    commits = revision_names(sorted(repetition.commits)[:_NAMED_MAX])
-    message = f"cannot undo {title}: changes in {commits} are already undone, and would be reverted twice"
-    if not repetition.instead:
-        return _keeping_numbers(command, message)
-    revisions = ", ".join(map(str, sorted(repetition.instead)))
-    safe = f"RESTORE REVISION WHERE revision IN ({revisions}){_clauses(command)}"
+def reverted_twice(command: _Command, title: str) -> Error:
+    message = f"cannot undo {title}: its changes are already undone, and would be reverted twice"
+    safe = f"RESTORE REVISION WHERE revision IN ({command.first}){_clauses(command)}"
     return _refusal(command, Reason.REVERTED_TWICE, message, safe, ("undo only what is left", "revert them again"))
 
 
@@ -104,10 +99,6 @@ def restored_counters(command: _Command, title: str, rows: Tally) -> Error:
         f"cannot undo {title}: {counted(rows.count, 'row')} may be corrected twice, "
         f"first by RESTORE … AS OF and now by COUNTERS: {rows.places}"
     )
-    return _keeping_numbers(command, message)
-
-
-def _keeping_numbers(command: _Command, message: str) -> Error:
     safe = advice.selecting(command) + advice.clauses((), command.KEEP_LATER)
     purposes = "undo the rest and keep the current numbers", "subtract the amounts anyway"
     return _refusal(command, Reason.REVERTED_TWICE, message, safe, purposes)

@@ -16,8 +16,10 @@ from kvql.result import Notice, ResultColumn, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.engines.sizes import pair_bytes
-from kvql_server.request.context import Call
 from kvql_server.statements.queue_rules import may_run_again
+from kvql_server.statements.show_history.undone import Request
+from kvql_server.statements.undoing import findings
+from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.recording import Unreverted
 from kvql_server.statements.undoing.findings import Certainty, Findings, Group, Section, skipped_remark
 
@@ -180,12 +182,13 @@ class Withdrawn(dict[Hashable, Conflict]):
 class Report:
     """The findings of one attempt."""
 
-    def __init__(self, call: Call, withdrawn: Withdrawn) -> None:
+    def __init__(self, commits: Commits, withdrawn: Withdrawn) -> None:
+        call = commits.call
+        self._own = commits.requests.own
         self._work = call.work
         self._action = call.request.restore_revision.on_conflict
         self.merges = self._action == _ON.MERGE
-        self.keeps = self.merges or self._action == _ON.KEEP_LATER
-        self.skips = self.keeps or self._action == _ON.DO_NOTHING
+        self.skips = commits.skips
         self.fails = not self.skips and self._action != _ON.DO_UPDATE
         """Whether each conflict fails the statement."""
         self.withdrawn = withdrawn
@@ -197,6 +200,8 @@ class Report:
         """For each table, the number of pairs that are not undone for this reason, or because it stays dropped."""
         self.skipped = Tally(_LISTED_MAX if self.skips else NAMED_MAX)
         self.overwritten = Tally()
+        self.renamed = Tally()
+        """The pairs that were written under the keys which the commits had given them."""
         self.exact = 0
         """The number of pairs that were written later, and that are proven to be right."""
         self._flagged = defaultdict[Section, _FlaggedPairs](_FlaggedPairs)
@@ -210,12 +215,14 @@ class Report:
         """The removed rows that were copies of data which other commits have removed. Skipping keeps them."""
         self.restored_counters = Tally()
         """The pairs from which COUNTERS has subtracted an amount that ``RESTORE … AS OF`` may have removed already."""
+        self.has_skipped_rows = False
+        """Whether a row stays inserted or deleted, even if that isn't reported as a skipped conflict."""
         self.is_stuck = False
         """Whether skipping cannot resolve the conflicts."""
         self.has_documents = False
         """Whether a namespace without columns takes part. Otherwise the pairs are called rows."""
         self.lists = call.request.mode == pb.MODE_DRY_RUN
-        self.unreverted = Unreverted(call.work, is_needed=self.skips and not self.lists)
+        self.unreverted = Unreverted(call.work, is_needed=not self.lists)
         self.rows: list[tuple[Any, ...]] = []
         """The result of DRY RUN, in the order of the changes."""
         self.notices: list[Notice] = []
@@ -236,13 +243,21 @@ class Report:
 
     # ── conflicts ─────────────────────────────────────────────────────────────────────────────────────────────
 
-    def overwrites(self, conflict: Conflict, now: Any = None) -> bool:
+    def is_own(self, request: Request | None) -> bool:
+        """Return whether a request is that of the statement. None always stands for it."""
+        return request is None or request.undo == self._own
+
+    def merges_for(self, request: Request | None) -> bool:
+        return self.merges if request is None else request.choice.action == _ON.MERGE
+
+    def overwrites(self, conflict: Conflict, now: Any = None, request: Request | None = None) -> bool:
         """Record a later change of the same value, and return whether to overwrite it."""
-        if self._action == _ON.DO_UPDATE:
+        if (self._action if request is None else request.choice.action) != _ON.DO_UPDATE:
+            self.skip(conflict, now, request)
+            return False
+        if self.is_own(request):
             self.overwritten.add(conflict)
-            return True
-        self.skip(conflict, now)
-        return False
+        return True
 
     def merged(self, before: T, after: T, now: T, namespace: str, what: str) -> T:
         """Return the target for one part of a definition."""
@@ -252,9 +267,14 @@ class Report:
             return before
         return now
 
-    def skip(self, conflict: Conflict, now: Any = None) -> None:
+    def skip(self, conflict: Conflict, now: Any = None, request: Request | None = None) -> None:
         """Record a conflict. The caller must leave the part as it is."""
-        self.skipped.add(conflict)
+        if self.skips or self.is_own(request):
+            self.skipped.add(conflict)
+        else:  # what is left of an earlier request doesn't fail this statement
+            found = Findings()
+            found.add(findings.kept_conflict(conflict.reason))
+            self.add_pair(conflict, found)
         self.show("SKIP", conflict.namespace, conflict.key, now, now, skipped_remark(conflict.reason))
 
     def withdraw(self, part: Hashable, conflict: Conflict) -> None:
@@ -274,7 +294,7 @@ class Report:
         return part in self.withdrawn or part in self._newly_withdrawn
 
     def overwrite_or_withdraw(self, part: Hashable, conflict: Conflict) -> None:
-        if self.skips:
+        if self.skips and self._action != _ON.DO_UPDATE:
             self.withdraw(part, conflict)
         else:
             self.overwrites(conflict)
@@ -323,6 +343,7 @@ class Report:
         self.skipped.absorb(older.skipped)
         self.unreverted.absorb(older.unreverted)
         self.overwritten.absorb(older.overwritten)
+        self.renamed.absorb(older.renamed)
         self.exact += older.exact
         for section, pairs in older._flagged.items():
             self._flagged[section].absorb(pairs)
@@ -338,6 +359,7 @@ class Report:
         self.rows += older.rows
         self.notices += older.notices
         self.hint = "; ".join(filter(None, [self.hint, older.hint]))
+        self.has_skipped_rows |= older.has_skipped_rows
         self.has_documents |= older.has_documents
         self.pairs += older.pairs
         self.expired += older.expired
@@ -393,6 +415,9 @@ class Report:
             message = f"removed copies of data whose originals were deleted later: {counted(tally.count, 'row')}"
             notices.append(Notice(f"{message}: {tally.places}"))
         notices += self.notices
+        if self.renamed.count:
+            message = f"later writes to {counted(self.renamed.count, 'renamed pair')} are kept: {self.renamed}"
+            notices.append(Notice(message, "make sure that your programs use the old keys again"))
         if self.expired:
             message = f"did not restore {counted(self.expired, noun)} whose TTL has expired"
             notices.append(Notice(message, "to restore expired data and restart its TTL, use RESTORE FROM … AS OF"))

@@ -7,7 +7,7 @@ that changes definitions is a part of its own, and the commits between two such 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable
+from collections.abc import Collection, Hashable
 from contextlib import closing, suppress
 from functools import partial
 from typing import Final, NamedTuple
@@ -28,14 +28,12 @@ from kvql_server.sql.context import sql_context
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.history import retention
-from kvql_server.sql.history.undo_records import UndoRecord
 from kvql_server.statements.read.history_columns import ERASED, ORIGIN, TOTALS
 from kvql_server.statements.show_history.commits import Commit, described, fullest
 from kvql_server.statements.show_history.condition import EVER, Condition, inputs_of
 from kvql_server.statements.show_history.history_visibility import Sight, Table
 from kvql_server.statements.show_history.named_keys import NamedKeys
-from kvql_server.statements.show_history.undone import Replay, Reverted, is_undo
-from kvql_server.statements.undoing.driver.redos import RedoCheck, Repetition
+from kvql_server.statements.show_history.undone import Requests, is_undo
 from kvql_server.transaction import Transaction
 
 _WINDOW: Final = 16_384
@@ -92,20 +90,20 @@ class Selection:
         self._matches: dict[int, _Match] = {}
         """The newest one comes first."""
         self._has_gap = False
-        self.reverted = Reverted()
-        self.undo_records: list[UndoRecord] | None = None
-        """The records of the undos after the oldest matching commit, or None if they weren't read."""
+        self._undone: Collection[int] = ()
+        self._partly_undone: Collection[int] = ()
+        self._doubts: list[Notice] = []
         self.chosen: set[int] = set()
         self.parts: list[Part] = []
         """The newest one comes first."""
         self._series: list[int] = []
         """The last and the first revision of the chosen commits since the last other one."""
         self._series_defines = False
-        self._series_is_retried = False
+        self._series_has_only_rows = False
         self._may_extend = False
         """Whether the last of the ``parts`` changes only rows."""
         self._origins = Counter[tuple[str, str]]()
-        self._shortened: list[str] = []
+        self._shortened: list[Table] = []
         """The tables that have changes in the range which are no longer in their history."""
         self._written: set[str] = set()
         """The storages that the chosen commits have written, including those without history."""
@@ -113,18 +111,18 @@ class Selection:
         """The number of chosen commits that SHOW HISTORY leaves out. The notices don't count them."""
         self._undos: list[int] = []
         """The chosen commits that are undos themselves."""
-        self._redos_left_out: set[int] = set()
-        """The matching redos whose changes another undo has reverted. ``undone()`` isn't true for them."""
-        self._redo_notices: list[Notice] = []
-        self.repetition: Repetition | None = None
-        """The chosen redos of which another undo has already reverted some changes."""
         self.named_keys: NamedKeys | None = None
         """None unless the condition names keys."""
         self.of_condition: list[Notice] = []
         """The notices about the condition itself."""
 
-    async def read(self, transaction: Transaction, where: pb.Expression | None, *, skips_undone: bool = False) -> None:
-        """Choose the commits. With ``skips_undone``, leave out what earlier undos have reverted."""
+    async def read(self, transaction: Transaction, where: pb.Expression | None) -> None:
+        """Choose all commits that match."""
+        await self.find(transaction, where)
+        await self.divide((), ())
+
+    async def find(self, transaction: Transaction, where: pb.Expression | None, only: Collection[int] = ()) -> None:
+        """Find the matching commits, if given ``only`` among these revisions. Call ``divide`` or ``leave_out`` next."""
         call = self._call
         with closing(transaction.newest()) as newest:
             self._sight = await Sight.read(newest, call, self._user)
@@ -138,42 +136,42 @@ class Selection:
                         self.named_keys = NamedKeys(self._condition)
                     make_inputs = partial(inputs_of, call, where, transaction.time)
                     self._inputs = await time_slices.aside(call.work, count_steps(where), make_inputs)
-                await self._read_all(transaction, skips_undone=skips_undone)
+                await self._read_all(only)
             except Error as e:
                 raise placed(e, sql_context(call).places) from None
 
-    async def _read_all(self, transaction: Transaction, *, skips_undone: bool) -> None:
+    async def _read_all(self, only: Collection[int]) -> None:
         after = self._first - 1
         until = self._last
         if self._condition is not None:
             after = max(after, self._condition.revisions.start - 1)
             until = min(until, self._condition.revisions.stop - 1)
-        wanted = after
+        start = after
         if not self._has_range:  # a store may have billions of revisions that have left the history
             after = max(after, await self._before_history())
         for end in range(until, after, -_WINDOW):
             commits = await self._listed(max(after, end - _WINDOW), end)
-            await self._add(commits, await self._matching(commits))
-        await self._check_horizon(wanted, until)
-        if skips_undone and self._matches:
-            replay = await Replay.read(self._sight, min(self._matches) - 1, transaction.writes)
-            self.reverted = await replay.run(self._matches)
-            self.undo_records = list(replay.undos.values())
-            check = RedoCheck(self._sight, self._matches.keys() - self.reverted.commits, transaction.writes)
-            await check.run(replay, may_leave_out=True)
-            self._redos_left_out = check.left_out
-            self._redo_notices = check.notices()
-            self.repetition = check.repetition()
-            self.reverted.commits |= check.left_out
-            self.reverted.partly -= check.left_out
-        await self._divide()
+            wanted = {revision: parts for revision, parts in commits.items() if revision in only} if only else commits
+            await self._add(commits, await self._matching(wanted))
+        if not only:
+            await self._check_horizon(start, until)
         for storage, table in self._sight.tables.items() if self._condition is not None else ():
-            if not self._has_range and self.is_unrelated_cache(table):
-                continue
             oldest, _ = await self._call.engine.find_oldest(storage)
             changed = self._sight.snapshot.changed(storage)
-            if oldest > max(wanted, table.since) and (changed is None or changed > wanted):
-                self._shortened.append(table.name)
+            if oldest > max(start, table.since) and (changed is None or changed > start):
+                self._shortened.append(table)
+
+    @property
+    def matching(self) -> Collection[int]:
+        return self._matches.keys()
+
+    async def leave_out(self, requests: Requests) -> None:
+        """Choose the matching commits that aren't undone yet. An undo among them is about to be withdrawn."""
+        self._undone = requests.undone(self.matching)
+        pending = (requests.left.keys() | requests.revived.keys()) & requests.standing.keys()
+        self._partly_undone = pending - requests.untouched
+        self._doubts = requests.doubts(self.matching)
+        await self.divide(self._undone, set(filter(requests.has_undone_definitions, pending)))
 
     async def _check_horizon(self, after: int, until: int) -> None:
         """Refuse a selection that reaches back before the user's access began. One without a start begins there."""
@@ -269,8 +267,8 @@ class Selection:
         change. Only for administrators is it certain that the commit isn't just hidden.
         """
         lines = fullest(parts).meta.statements
-        if commit_statement_format.UNDO_RECORD in lines:  # the commit exists only to hold this record
-            return False
+        if commit_statement_format.UNDO_RECORD in lines:  # the commit exists only to hold this request
+            return self._user.is_admin or fullest(parts).meta.user == self._user.name
         is_of_catalog = parts.keys() == {SYSTEM_NAMESPACE}
         return self._user.is_admin and is_of_catalog and bool(commit_statement_format.parsed(lines))
 
@@ -287,8 +285,9 @@ class Selection:
                 if (commit := matching.get(revision)) is not None:
                     has_catalog = SYSTEM_NAMESPACE in commits[revision]
                     is_listed = not has_catalog or bool(commit.changes)
-                    defines = has_catalog and _defines(commit)
                     meta = fullest(commits[revision]).meta
+                    is_request = not is_listed and commit_statement_format.UNDO_RECORD in meta.statements
+                    defines = has_catalog and not is_request and _defines(commit)
                     about = meta.user, meta.origin, meta.statements
                     match = _Match(*about, has_catalog, defines, is_listed, self._has_gap)
                     self._matches[revision] = shared.setdefault(match, match)
@@ -296,26 +295,23 @@ class Selection:
                         await self.named_keys.add(commit)
                 self._has_gap = commit is None
 
-    async def _divide(self) -> None:
-        """Divide the matching commits that aren't undone yet into parts."""
+    async def divide(self, left_out: Collection[int], only_rows: Collection[int]) -> None:
+        """Divide the matching commits into parts. The definitions of those with ``only_rows`` stay as they are."""
         async for piece in self._call.work.pieces(list(self._matches.items())):
             for revision, match in piece:
-                if revision in self.reverted.commits:
+                if revision in left_out:
                     self._end_series()
                 else:
-                    self._choose(revision, match)
+                    self._choose(revision, match, has_only_rows=match.has_catalog and revision in only_rows)
         self._end_series()
 
-    def _choose(self, revision: int, match: _Match) -> None:
-        is_retried = revision in self.reverted.partly
-        # if only rows are left of a commit, it must not join a series whose definitions go back
-        has_only_rows = is_retried and match.has_catalog and revision in self.reverted.definitions
-        if match.ends_series or has_only_rows or is_retried != self._series_is_retried:
+    def _choose(self, revision: int, match: _Match, *, has_only_rows: bool) -> None:
+        if match.ends_series or has_only_rows:  # such a commit must not join a series whose definitions go back
             self._end_series()
         self.chosen.add(revision)
         self._written.update(commit_statement_format.storages_in(match.statements))
         self._series = [self._series[0] if self._series else revision, revision]
-        self._series_is_retried = is_retried
+        self._series_has_only_rows = has_only_rows
         if has_only_rows:
             self._end_series()
         else:
@@ -327,23 +323,6 @@ class Selection:
             self._undos.append(revision)
         self._origins[match.user, parts_of(match.origin).application or ""] += 1
 
-    @property
-    def has_undone(self) -> bool:
-        """Whether earlier undos have any bearing on the matching commits."""
-        reverted = self.reverted
-        return bool(reverted.overridden) or not self._matches.keys().isdisjoint(reverted.commits | reverted.partly)
-
-    def is_worth_recording(self, record: UndoRecord) -> bool:
-        """Return whether an undo that has written nothing must still commit its record.
-
-        That is the case if it found a commit already repaired. Without the record, the next undo would select that
-        commit again, and revert any good work that has repeated its change in the meantime.
-        """
-        reverted = [self._matches[revision] for revision in self.chosen.difference(*record.skipped.values())]
-        if any(is_undo(match.statements) for match in reverted):
-            return False  # a second record would keep a mistake marked as undone after its undo has been reverted
-        return any(match.is_listed for match in reverted)
-
     def _end_series(self) -> None:
         if not self._series:
             return
@@ -351,9 +330,7 @@ class Selection:
         if self._may_extend and not self._series_defines:
             self.parts[-1] = Part(first, self.parts[-1].last, is_mixed=True)
         else:
-            # only a mixed part looks at the single changes of each row
-            has_exceptions = self._series_is_retried or bool(self.reverted.overridden)
-            self.parts.append(Part(first, last, is_mixed=has_exceptions and not self._series_defines))
+            self.parts.append(Part(first, last, is_mixed=self._series_has_only_rows))
         self._may_extend = not self._series_defines
         self._series = []
         self._series_defines = False
@@ -365,8 +342,8 @@ class Selection:
     def notices(self) -> list[Notice]:
         """Say whose commits these are, and where the condition could not look."""
         found = list(self.of_condition)
-        if self._shortened:
-            names = listed(sorted(self._shortened))
+        if shortened := [one.name for one in self._shortened if self._has_range or not self.is_unrelated_cache(one)]:
+            names = listed(sorted(shortened))
             message = (
                 f"the history of {names} does not go back to revision {self._first}, so older changes are not undone"
             )
@@ -374,8 +351,8 @@ class Selection:
                 message = f"the history of {names} has partly expired, so any older commits that match are not undone"
             found.append(Notice(message))
         if not any(notice.reason == Reason.UNRECORDED_UNDO for notice in found):
-            found += self.reverted.notices
-        left_out = self._of_undone() + self._redo_notices
+            found += self._doubts
+        left_out = self._of_undone()
         found += left_out
         if left_out and not self._count:
             return found
@@ -392,11 +369,10 @@ class Selection:
 
     def _of_undone(self) -> list[Notice]:
         listed_commits = {revision for revision, match in self._matches.items() if match.is_listed}
-        listed_commits -= self._redos_left_out
         parts = []
-        if whole := len(listed_commits & self.reverted.commits):
+        if whole := len(listed_commits.intersection(self._undone)):
             parts.append(f"{counted(whole, 'commit')} that {'is' if whole == 1 else 'are'} already undone")
-        if partly := len(listed_commits & self.reverted.partly):
+        if partly := len(listed_commits.intersection(self._partly_undone)):
             parts.append(f"the parts of {counted(partly, 'commit')} that are already undone")
         if not parts:
             return []

@@ -3,24 +3,27 @@
 from __future__ import annotations
 
 import time
-from contextlib import closing
+from collections.abc import Collection
+from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.changes import Changes, summed
-from kvql.result import Result
+from kvql.language.names import listed
+from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Subject
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted
 from kvql_server.engines.definitions import UNDO_KEY
 from kvql_server.request.context import Call
-from kvql_server.sql.history import actions, undo_records
+from kvql_server.sql.history import actions
+from kvql_server.sql.history.undo_records import Choice, UndoRecord
 from kvql_server.sql.scans.explain import Stage, explained, with_totals
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.returned_pairs import ExpiryChanges
-from kvql_server.statements.show_history.history_visibility import Sight
+from kvql_server.statements.show_history.undone import Request, Requests
 from kvql_server.statements.undoing.catalog import catalogs
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id
-from kvql_server.statements.undoing.driver import partial_calls, redos, refusals, rights
+from kvql_server.statements.undoing.driver import partial_calls, refusals, related, rights
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.phase_runner import PartUndo
 from kvql_server.statements.undoing.driver.report import COLUMNS, Report, Withdrawn
@@ -31,6 +34,11 @@ from kvql_server.statements.undoing.side_effects.moves import Item
 from kvql_server.statements.undoing.values import counters
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import StatementWrites
+from kvql_server.transaction.write_set import Mark
+
+_ROUNDS: Final = 8
+"""How often the search for earlier undos follows their commits further back. Older undos count as ordinary writes."""
+_NAMED_MAX: Final = 10
 
 
 async def restore_revision(transaction: Transaction, call: Call) -> Result:
@@ -49,6 +57,19 @@ async def restore_revision(transaction: Transaction, call: Call) -> Result:
     return with_totals(stages, result.row_count, started) if call.request.mode == pb.MODE_EXPLAIN_ANALYZE else result
 
 
+class _Pass(NamedTuple):
+    """The commits that are merged together, in parts from the newest on."""
+
+    newest: PartUndo
+    """The others are prepared again in their turn, because definitions may change."""
+    parts: list[Commits]
+    needs: list[rights.Need]
+
+    @property
+    def chosen(self) -> set[int]:
+        return set(self.parts[0].chosen or self.parts[0].revisions)
+
+
 class Undo:
     def __init__(self, transaction: Transaction, call: Call, command: pb.RestoreRevisionCommand, user: Subject) -> None:
         self._transaction = transaction
@@ -56,67 +77,94 @@ class Undo:
         self._command = command
         self._schema = Schema(transaction, call)
         self.commits = Commits(transaction, call, command, user)
-        """The whole range. With a WHERE, it is never read."""
+        """The whole range. With a WHERE, it is never read. The parts get their requests from it."""
         self._selection = Selection(
             call, self.commits.before + 1, self.commits.last, user, has_range=not command.whole_history
         )
-        self._parts: list[Part] = []
-        """The parts of the selection, or none for a range that is undone as a whole."""
-        self._newest: PartUndo | None = None
-        """The part that runs first. The others are prepared again in their turn, because definitions may change."""
-        self._counters: counters.Counters = {}
-        self._written: set[Id] = set()
-        """The tables whose rows the chosen commits have changed."""
-        self._statements: list[tuple[int, str]] = []
-        """The distinct statements of the chosen commits, each with a revision that has them."""
+        self._own: _Pass | None = None
+        """The commits that the user has named, or None if nothing is left of them."""
+        self._is_repetition = False
+        """Whether the statement names a single revision that is already undone."""
+        self._notices: list[Notice] = []
+        self._installed: set[Id] = set()
 
     async def prepare(self) -> list[rights.Need]:
         """Find the commits and what they changed, and check the history and the user's rights."""
-        command, transaction = self._command, self._transaction
-        if command.whole_history and not command.HasField("where"):  # the parser can't produce such a request
-            raise errors.error(errors.INVALID, "RESTORE REVISION requires a revision or a WHERE clause")
-        if not command.HasField("where"):
-            self._newest = PartUndo(self._schema, self.commits)
-            found = await self._newest.prepare()
-            self._statements = self.commits.traces.statements()
-            self._written = set(self.commits.written)
-            before, after, now = self.commits.catalogs
-            self._counters = await counters.resolve(self.commits, command.counters, now, [before, after])
-            if self.commits.last == self.commits.before + 1:
-                return found
-            await self._selection.read(transaction, None, skips_undone=True)
-            if not self._selection.has_undone:
-                return found
-            self._newest = None  # the range has gaps now, like the commits that a condition selects
-        else:
+        command = self._command
+        commits = self.commits
+        selection = self._selection
+        if command.HasField("where"):
             if not command.whole_history:
-                self.commits.check_numbers()
-            await self._selection.read(transaction, command.where, skips_undone=True)
-        self._parts = self._selection.parts
-        self._statements = []
-        needs: dict[Id, rights.Need] = {}
+                commits.check_numbers()
+            await selection.find(self._transaction, command.where)
+            now = await catalogs.read(self._transaction.look, self._transaction.store_time, self._call.work.turn)
+            await self._read_requests(now, selection.matching)
+            await selection.leave_out(commits.requests)
+            self._own = await self._prepare_parts(selection)
+        elif command.whole_history:  # the parser can't produce such a request
+            raise errors.error(errors.INVALID, "RESTORE REVISION requires a revision or a WHERE clause")
+        else:
+            await self._prepare_range()
+            now = commits.catalogs.now
         earlier: list[Definitions] = []
-        for part in self._parts:
-            undo = self._undo_of(part)
-            for need in await undo.prepare():
-                needs[need.relation.id] = max(need, needs.get(need.relation.id, need), key=lambda one: one.right)
-            self._statements += undo.commits.traces.statements()
-            self._written.update(undo.commits.written)
-            self._newest = self._newest or undo
-            earlier[1:] = [undo.commits.earliest]  # those of the newest part and of the oldest
-        if command.counters:
-            now = await catalogs.read(transaction.look, transaction.store_time, self._call.work.turn)
-            self._counters = await counters.resolve(self.commits, command.counters, now, earlier)
-        return list(needs.values())
+        if self._own is not None:
+            newest, *_ = parts = self._own.parts
+            earlier = [newest.earliest, parts[-1].earliest if newest.chosen else newest.catalogs.after]
+        choice = Choice(command.on_conflict, await counters.resolve(commits, command.counters, now, earlier))
+        commits.request = Request(commits.requests.own, choice)
+        if self._own is None:
+            return []
+        commits.requests.add_own(self._own.chosen, choice)
+        self._own.newest.commits.request = commits.request
+        return self._own.needs
 
-    def _undo_of(self, part: Part) -> PartUndo:
-        chosen = self._selection.chosen
-        commits = Commits(self._transaction, self._call, self._command, self.commits.user, part, chosen)
-        commits.has_other_parts = len(self._parts) > 1
-        commits.reverted = self._selection.reverted
-        commits.earlier = self.commits.earlier
-        commits.follows_writes = self.commits.follows_writes
-        return PartUndo(self._schema, commits)
+    async def _prepare_range(self) -> None:
+        commits = self.commits
+        whole = PartUndo(self._schema, commits)
+        self._own = _Pass(whole, [commits], await whole.prepare())
+        await self._read_requests(commits.catalogs.now, [commits.before + 1])
+        is_single = commits.last == commits.before + 1
+        if is_single and commits.last in commits.requests.undone():
+            self._is_repetition = True
+            commits.requests = Requests(self._transaction.snapshot, self._call.work)
+            return
+        has_requested = not commits.requests.standing.keys().isdisjoint(commits.revisions)
+        if has_requested or not is_single:
+            await self._selection.find(self._transaction, None)
+            await self._selection.leave_out(commits.requests)
+        if has_requested:  # the range may have gaps now, like the commits that a condition selects
+            self._own = await self._prepare_parts(self._selection)
+
+    async def _read_requests(self, now: Definitions, revisions: Collection[int]) -> None:
+        live = {table.storage for table in now.live.values()}
+        storages = live | {table.storage for table in now.dropped.values()}
+        if revisions:
+            lines = self.commits.open_lines
+            await self.commits.requests.read(storages, live, min(revisions) - 1, open_lines=lines, rounds=_ROUNDS)
+
+    async def _prepare_parts(self, selection: Selection, *, skips: bool = False) -> _Pass | None:
+        """With ``skips``, no conflict fails the statement."""
+        needs: dict[Id, rights.Need] = {}
+        parts = []
+        for part in selection.parts:
+            commits = self._commits_of(part, selection.chosen)
+            commits.has_other_parts = len(selection.parts) > 1
+            commits.skips |= skips
+            parts.append(PartUndo(self._schema, commits))
+            for need in await parts[-1].prepare():
+                needs[need.relation.id] = max(need, needs.get(need.relation.id, need), key=lambda one: one.right)
+        return _Pass(parts[0], [part.commits for part in parts], list(needs.values())) if parts else None
+
+    def _commits_of(self, part: Part, chosen: Collection[int] | None) -> Commits:
+        whole = self.commits
+        commits = Commits(self._transaction, self._call, self._command, whole.user, part, chosen)
+        commits.requests = whole.requests
+        commits.request = whole.request
+        commits.held_back = whole.held_back
+        commits.revisited = whole.revisited
+        commits.follows_writes = whole.follows_writes
+        commits.open_lines = whole.open_lines
+        return commits
 
     async def run(self) -> Result:
         transaction = self._transaction
@@ -128,15 +176,11 @@ class Undo:
         mark = transaction.writes.mark()
         try:
             with transaction.names.unrestricted():
-                await self._find_earlier_undos()
-                await self._check_selection()
-                report = await self._run_parts()
-                await self._check_result(report)
-                if not is_dry:
-                    await self._record(report)
-                if self._newest is not None:
-                    await self._check_tables(self._newest.commits, report)
-                    await readers.report_all(self._newest.commits, report)
+                report = Report(self.commits, Withdrawn())
+                if self._own is not None:
+                    report = await self._undo(self._own, mark, is_dry=is_dry)
+                elif not is_dry:  # without any record, it would look like the undo of an older release
+                    transaction.writes.record(UndoRecord({}).line)
                 notices = report.finish(self._selection.notices())
                 if not is_dry:
                     return Result(row_count=report.pairs, notices=notices, of_tables=not report.has_documents)
@@ -147,8 +191,8 @@ class Undo:
                 expiry = ExpiryChanges()
                 await expiry.add_all(transaction, self._call, mark)
                 notices += expiry.notices()
-                if self._newest is not None:
-                    await self._newest.take_back(mark, has_older=len(self._parts) > 1)
+                if self._own is not None:
+                    await self._own.newest.take_back(mark, has_older=True)
                 rows = report.rows
                 return Result(COLUMNS, rows, len(rows), notices=notices, changes=changes)
         finally:
@@ -156,27 +200,90 @@ class Undo:
             transaction.statement_writes = counted
             transaction.writes.forget()
 
-    async def _find_earlier_undos(self) -> None:
-        if self._newest is None:
-            return
-        now = self._newest.commits.catalogs.now
-        storages = {table.storage for table in (*now.live.values(), *now.dropped.values())}
-        chosen = self._selection.chosen or {self.commits.last}
-        await self.commits.earlier.find(storages, chosen, self._selection.undo_records)
+    async def _undo(self, own: _Pass, mark: Mark, *, is_dry: bool) -> Report:
+        commits = own.newest.commits
+        await self._check_selection(own)
+        storages = related.storages_of(own.parts, own.needs)
+        merged, report = await self._merge_with_earlier_requests(own, storages, mark)
+        self._check_result(report)
+        await self._keep_indexes()
+        if not is_dry:
+            await self._record(own, merged, storages, report, mark)
+        report.add(Group.NOT_UNDONE, *self._notices)
+        await self._check_tables(commits, {id for part in own.parts for id in part.written}, report)
+        await readers.report_all(commits, report)
+        return report
 
-    async def _check_selection(self) -> None:
+    async def _merge_with_earlier_requests(self, own: _Pass, storages: set[str], mark: Mark) -> tuple[_Pass, Report]:
+        """Run the merge, with as few commits of earlier requests as give the result of a single undo."""
+        commits = own.newest.commits
+        earlier = await related.find(commits, own.chosen, storages)
+        if not (earlier.revisited or earlier.left or earlier.complete):
+            return own, await self._run_parts(own)
+        merged = await self._with_earlier(own, earlier.revisited, is_needed=True) or own
+        if earlier.left:
+            if not commits.skips:  # only the conflicts of the statement's own commits can fail it
+                self._check_result(await self._run_parts(merged))
+                await own.newest.take_back(mark, has_older=True)
+            has_definitions = any(SYSTEM_NAMESPACE in commits.requests.left[one] for one in earlier.left)
+            wanted = earlier.revisited | earlier.left
+            retrying = None if has_definitions and not commits.skips else await self._with_earlier(own, wanted)
+            merged = retrying or merged
+            await self._hold_back(earlier.left - merged.chosen)
+        report = await self._run_parts(merged)
+        if commits.skips and (report.skipped.count or report.has_skipped_rows) and earlier.complete - merged.chosen:
+            # in a single undo, a skipped row might have kept other rows from going back
+            await own.newest.take_back(mark, has_older=True)
+            merged = await self._with_earlier(own, merged.chosen | earlier.complete) or merged
+            report = await self._run_parts(merged)
+        return merged, report
+
+    async def _with_earlier(self, own: _Pass, revisions: set[int], *, is_needed: bool = False) -> _Pass | None:
+        """Prepare a merge with commits of earlier requests. Return None if their history or privileges are missing."""
+        if not (others := revisions - own.chosen):
+            return None
+        requests = self.commits.requests
+        selection = await self._exactly(own.chosen | others)
+        self.commits.revisited = others - requests.standing.keys()
+        retried = {one for one in requests.left.keys() | requests.revived.keys() if one in requests.standing}
+        only_rows = (others - retried) | set(filter(requests.has_undone_definitions, retried))
+        await selection.divide((), only_rows | (others if is_needed else set()))
+        try:
+            return await self._prepare_parts(selection, skips=not is_needed)
+        except errors.Error as e:
+            if e.sqlstate == errors.COMPACTED or (e.sqlstate == errors.PERMISSION_DENIED and not is_needed):
+                return None
+            raise
+
+    async def _exactly(self, revisions: set[int]) -> Selection:
+        selection = Selection(self._call, min(revisions), max(revisions), self.commits.user)
+        await selection.find(self._transaction, None, revisions)
+        return selection
+
+    async def _hold_back(self, revisions: set[int]) -> None:
+        """Name the commits that are left and can't be retried, as far as the user may see them."""
+        self.commits.held_back = revisions
+        if revisions and (visible := sorted((await self._exactly(revisions)).matching)[-_NAMED_MAX:]):
+            numbers = list(map(str, visible))
+            message = (
+                f"an earlier undo has left changes of {'revisions' if numbers[1:] else 'revision'} {listed(numbers)}"
+            )
+            hint = f"DRY RUN RESTORE REVISION WHERE revision IN ({', '.join(numbers)}) ON CONFLICT MERGE"
+            self._notices.append(Notice(message, hint, errors.DOUBT))
+
+    async def _check_selection(self, own: _Pass) -> None:
         """Refuse commits that are more, or less, than what the user means."""
         command = self._command
-        chosen = self._selection.chosen
-        if command.force or self._newest is None:
+        if command.force:
             return
+        statements = [one for part in own.parts for one in part.traces.statements()]
         if (named := self._selection.named_keys) is not None:
-            if error := refusals.other_keys(command, named, chosen):
+            if error := refusals.other_keys(command, named, self._selection.chosen):
                 raise error
-        elif calls := await partial_calls.find(self._newest.commits, self._statements):
-            raise refusals.partial_calls(command, self.commits.title, calls, len(chosen) or 1)
+        elif calls := await partial_calls.find(own.newest.commits, statements):
+            raise refusals.partial_calls(command, self.commits.title, calls, len(self._selection.chosen) or 1)
 
-    async def _check_result(self, report: Report) -> None:
+    def _check_result(self, report: Report) -> None:
         """Refuse writes that would do damage. The error takes them back."""
         command = self._command
         title = self.commits.title
@@ -186,79 +293,74 @@ class Undo:
             raise refusals.last_copies(command, title, report.last_copies)
         if report.restored_counters.count:
             raise refusals.restored_counters(command, title, report.restored_counters)
-        may_subtract = report.merges or bool(command.counters)
-        if may_subtract and report.pairs and (repetition := await self._repetition()):
-            raise refusals.reverted_twice(command, title, repetition)
+        if self._is_repetition and report.pairs:
+            raise refusals.reverted_twice(command, title)
 
-    async def _repetition(self) -> redos.Repetition | None:
-        """Return the chosen commits whose changes are already reverted, and that weren't left out."""
-        commits = self.commits
-        if self._selection.chosen or not commits.earlier.oldest:
-            return self._selection.repetition
-        await commits.earlier.read_selected()
-        if not (commits.has_undo or commits.last in commits.earlier.selected):
-            return None
-        with closing(self._transaction.newest()) as newest:
-            sight = await Sight.read(newest, self._call, commits.user)
-            return await redos.repetition_of(sight, commits.last, self._transaction.writes)
-
-    async def _check_tables(self, commits: Commits, report: Report) -> None:
+    async def _check_tables(self, commits: Commits, written: set[Id], report: Report) -> None:
         """Report the effects of the commits that remain in their tables once all parts are undone."""
         before = commits.before if commits.chosen is None else min(commits.chosen) - 1
         for id, table in commits.catalogs.now.live.items():
-            if id in self._written and self._transaction.writes.of(table.storage) and commits.may_read(table):
+            if id in written and self._transaction.writes.of(table.storage) and commits.may_read(table):
                 report.notices += await jumped_sequences.notices(commits, table)
                 if notice := await newer_documents.notice(commits, table, before):
                     report.add(Group.NOT_UNDONE, notice)
 
-    async def _record(self, report: Report) -> None:
-        """Record what the statement has reverted, so that a later undo doesn't revert it again."""
-        if self._newest is None:  # without any record, it would look like the undo of an older release
-            self._transaction.writes.record(undo_records.UndoRecord(set(), {}, {}).line)
-            return
-        record = await report.unreverted.record(self._newest.commits)
-        # a commit whose writes cancel each other appears in no history, so its record would be lost
-        may_be_lost = report.unreverted.has_unwritten_revival
-        if may_be_lost or (not self._transaction.writes and await self._needs_commit(report, record)):
-            self._transaction.put(SYSTEM_NAMESPACE, UNDO_KEY, None, None)
-        chosen = self._selection.chosen
-        if self._command.whole_history:
-            self._transaction.writes.record(actions.undo_line(self._command, min(chosen), max(chosen)))
-
-    async def _needs_commit(self, report: Report, record: undo_records.UndoRecord) -> bool:
-        """Return whether an undo that has written nothing must still commit its record."""
-        earlier = self.commits.earlier
-        has_reopened = any(earlier.reopened.values())
-        if has_reopened and not (self._parts or record.reopened) and await self.commits.is_without_effect():
-            has_reopened = False  # no later undo needs the record, and a program could mistake it for one to redo
-        if (report.unreverted.has_silent_merge or has_reopened) and not await earlier.is_repetition():
-            return True
-        return self._selection.is_worth_recording(record)
-
-    async def _run_parts(self) -> Report:
-        """Undo the parts from the newest one on, each on top of the writes of those before."""
-        if (undo := self._newest) is None:
-            return Report(self._call, Withdrawn())
+    async def _record(self, own: _Pass, merged: _Pass, storages: set[str], report: Report, mark: Mark) -> None:
+        """Record the request, so that each later undo merges its rows with it."""
         transaction = self._transaction
-        total = await undo.run(self._counters, ())
-        tables = dict(undo.tables)
+        commits = self.commits
+        if self._is_repetition:  # a forced repetition is an ordinary write
+            transaction.writes.record(UndoRecord({}, is_repeatable=False).line)
+            return
+        storages = storages | related.storages_of(merged.parts, merged.needs)
+        storages |= {
+            one.storage for one in own.parts[0].catalogs.now.live.values() if transaction.writes.of(one.storage)
+        }
+        record = UndoRecord(dict.fromkeys(own.chosen, commits.request.choice), merged.chosen - own.chosen, storages)
+        await report.unreverted.fill(record, merged.parts, has_definitions=bool(self._installed))
+        has_written = report.pairs or (
+            transaction.writes.bytes != mark.write_bytes and any(part.definers for part in merged.parts)
+        )
+        is_news = bool(own.needs) or any(part.has_undo or part.chosen for part in own.parts)
+        # writes that cancel those of an earlier undo in the transaction appear in no history
+        may_be_lost = commits.requests.uncommitted in commits.requests.undos
+        if may_be_lost or (not has_written and is_news and not related.is_known(commits.requests, record)):
+            transaction.put(SYSTEM_NAMESPACE, UNDO_KEY, None, None)
+        transaction.writes.record(record.line)
+        if self._command.whole_history:
+            transaction.writes.record(actions.undo_line(self._command, min(own.chosen), max(own.chosen)))
+
+    async def _run_parts(self, merged: _Pass) -> Report:
+        """Undo the parts from the newest one on, each on top of the writes of those before."""
+        transaction = self._transaction
+        undo = merged.newest
+        undo.commits.held_back = self.commits.held_back
+        total = await undo.run(())
+        tables = set(undo.tables)
         has_installed = undo.has_installed
         lost: list[Item] = []
         changes: Changes = ()
-        for part in self._parts[1:]:
+        for prepared in merged.parts[1:]:
             if total.skipped.count:
                 lost += await undo.lost()
             if transaction.statement_writes is not None:  # a new attempt clears them
                 changes = summed(changes, await transaction.statement_writes.count({}, self._call.work.turn))
                 transaction.statement_writes.clear()
-            undo = self._undo_of(part)
+            commits = self._commits_of(Part(prepared.before + 1, prepared.last, prepared.is_mixed), prepared.chosen)
+            commits.has_other_parts = True
+            commits.skips = prepared.skips
+            undo = PartUndo(self._schema, commits)
             await undo.prepare()
-            total.absorb(await undo.run(self._counters, lost))
-            tables |= undo.tables
+            total.absorb(await undo.run(lost))
+            tables.update(undo.tables)
             has_installed |= undo.has_installed
         if changes and transaction.statement_writes is not None:
             transaction.statement_writes.add_unlisted(changes)
-        if (has_installed or transaction.indexes.built) and not transaction.is_block:  # or COMMIT does this
-            now = await catalogs.read(transaction.look, transaction.store_time, self._call.work.turn)
-            transaction.indexes.keep({id[0]: now.live[id].record.indexes for id in tables if id in now.live})
+        self._installed = tables if has_installed or transaction.indexes.built else set()
         return total
+
+    async def _keep_indexes(self) -> None:
+        transaction = self._transaction
+        if (self._installed or transaction.indexes.built) and not transaction.is_block:  # or COMMIT does this
+            now = await catalogs.read(transaction.look, transaction.store_time, self._call.work.turn)
+            transaction.indexes.keep({id[0]: now.live[id].record.indexes for id in self._installed if id in now.live})

@@ -18,12 +18,13 @@ class Links:
         self._table = table = Table(name, record)
         self._has_children = bool(record.children)
         self._indexes = [*table.uniques, *map(record.index_of, table.foreign_keys)]
+        self.has_any = bool(self._indexes) or self._has_children
         is_computed = any(one.condition or () in one.paths or any(map(formula_in, one.paths)) for one in self._indexes)
         self._reads_columns = bool(record.fields) and not is_computed
 
     def affected(self, writes: dict[str, Written]) -> dict[str, Written]:
         """Leave out the writes that clearly change none of these ties."""
-        if not self._indexes and not self._has_children:
+        if not self.has_any:
             return {}
         if not self._reads_columns:
             return writes

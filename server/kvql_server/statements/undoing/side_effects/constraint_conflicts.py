@@ -6,7 +6,7 @@ finds a reference that is valid, but would lead to another row than the one for 
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Hashable
 from typing import Any, NamedTuple
 
 from kvql.language.names import short
@@ -19,7 +19,7 @@ from kvql_server.statements.undoing.driver.report import NAMED_MAX, Conflict, Re
 from kvql_server.statements.undoing.side_effects.constraint_candidates import Written
 from kvql_server.statements.undoing.side_effects.referenced_row_identity import Moment, unguarded
 from kvql_server.statements.undoing.values import cells
-from kvql_server.statements.undoing.values.namespace_undo import PairUndo, Undos
+from kvql_server.statements.undoing.values.namespace_undo import AS_NOW, PairUndo, Undos
 from kvql_server.transaction.index_use import pages_of
 
 
@@ -35,16 +35,19 @@ class Dependencies:
 
     _table: Table
 
-    def __init__(self, commits: Commits, report: Report, undos: Undos, own: PairUndo) -> None:
+    def __init__(self, commits: Commits, report: Report, undos: Undos, own: PairUndo, *, of_rewound: bool) -> None:
+        """The second check is ``of_rewound`` rows. The first compares these with their state before earlier undos."""
         self._commits = commits
         self._transaction = commits.transaction
         self._turn = commits.call.work.turn
         self._report = report
         self._undos = undos
         self._own = own
+        self._of_rewound = of_rewound
+        self._writes = own.rewound if of_rewound else own.written
 
     async def check(self) -> None:
-        if not self._own.written and self._own.id in self._commits.catalogs.now.live:
+        if not self._writes and (self._of_rewound or self._own.id in self._commits.catalogs.now.live):
             return
         table = self._table = await self._table_of(self._own)
         for index in table.uniques:
@@ -53,8 +56,9 @@ class Dependencies:
             if (parent := await self._undos.named(key.parent)) is not None:
                 async for page in self._pages():
                     await self._check_parents(parent, key, page)
-                    await self._check_parts(parent, key, page)
-                if self._own.id not in self._commits.catalogs.now.live:
+                    if not self._of_rewound:
+                        await self._check_parts(parent, key, page)
+                if not self._of_rewound and self._own.id not in self._commits.catalogs.now.live:
                     await self._check_restored_table(parent, key)
         for child in filter(None, [await self._undos.named(name) for name in table.record.children]):
             for key in child.target.foreign_keys:
@@ -68,14 +72,16 @@ class Dependencies:
         return table
 
     def _pages(self) -> AsyncIterator[list[tuple[str, Written]]]:
-        return pages_of(self._own.written.items(), self._turn)
+        return pages_of(self._writes.items(), self._turn)
 
     def _withdraw(self, key: str, reason: str, revision: int = 0) -> None:
         own = self._own
-        old, new, _ = own.written[key]
+        old, new, _ = self._writes[key]
         row = cells.row_title(own.target, cells.of_row(old if new is None else new)) if own.target.fields else ""
         # a row that was skipped is written only for its columns
-        part = own.id if (own.id, key) in self._report.withdrawn else (own.id, key)
+        part: Hashable = own.id if (own.id, key) in self._report.withdrawn else (own.id, key)
+        if self._of_rewound:
+            part = own.id, key, AS_NOW
         self._report.withdraw(part, Conflict(own.name, reason, key, row, revisions=[revision]))
 
     async def _other(self, undo: PairUndo, key: str) -> _Other:
@@ -93,7 +99,7 @@ class Dependencies:
         pairs = ([(key, new) for key, (_, new, _) in page if new is not None] async for page in self._pages())
         known = table.definitions[index.name]
         async for key, holders in self._transaction.indexes.duplicates(table.storage, known, pairs, self._turn):
-            old, new, _ = self._own.written[key]
+            old, new, _ = self._writes[key]
             if old is None or known.term(key, old) != known.term(key, new):
                 moment = self._own.identities.moment(key, [path[0] for path in index.paths if path])
                 if await readmit(self._transaction, table, index, holders, moment.revision, self._turn):
@@ -177,6 +183,8 @@ class Dependencies:
                 found[reference, moment] = _Other("", await parent.last_change(holders[reference]) if is_named else 0)
                 continue
             holder = holders[reference]
+            if self._of_rewound and (holder in parent.rewound or not self._commits.has_undo):
+                continue
             if not await parent.identities.is_as_then(holder, entry, columns, moment, parent.written):
                 found[reference, moment] = await self._other(parent, holder)
         transaction.writing.widen_guards()
@@ -208,7 +216,7 @@ class Dependencies:
             for one in found:
                 await self._turn()
                 moment = self._own.identities.moment(row, key.parent_columns)
-                if is_gone or not await child.identities.had(one, key.columns, moment):
+                if is_gone or not (self._of_rewound or await child.identities.had(one, key.columns, moment)):
                     other = await self._other(child, one)
                     self._withdraw(row, f"{other.title} depends on it", other.revision)
                     break

@@ -24,7 +24,7 @@ from kvql_server.sql.history.row_facts import Move
 from kvql_server.statements.undoing.catalog.catalogs import Id, Relation
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Conflict, Report
-from kvql_server.statements.undoing.values import cells
+from kvql_server.statements.undoing.values import cells, lifelines
 from kvql_server.statements.undoing.values.namespace_undo import PairUndo
 from kvql_server.statements.undoing.values.trails import Episode, Trails
 
@@ -296,6 +296,8 @@ class Copies:
         commits = self._commits
         _, after, now = commits.catalogs
         named = commits.traces.sources(commits.last + 1)
+        texts = [lines for _, lines in commits.traces.statements() if not lifelines.has_transfer(lines)]
+        copied = {name for lines in texts for write in statements_of(lines) for name in write.names}
         writes = [write for _, lines in commits.traces.statements() for write in statements_of(lines)]
         self_copied = {name for write in writes for name in write.sources}
         receivers = {id: _column_names(now.live[id]) for id in self._with_removed_rows() if id in now.live}
@@ -303,7 +305,7 @@ class Copies:
         for id, source in after.live.items():
             kept = now.stored(id)
             others = [names for other, names in receivers.items() if other != id]
-            is_named = bool(others) and source.name in named
+            is_named = bool(others) and source.name in named and bool(source.record.fields or source.name in copied)
             is_alike = len(source.record.fields) > 1 and any(_column_names(source) <= names for names in others)
             is_copied = id in receivers and source.name in self_copied
             if not (is_named or is_alike or is_copied or id in widened) or kept is None:
@@ -326,11 +328,10 @@ class Copies:
             return entry.revision <= commits.last and not commits.is_chosen(entry.revision)
 
         removed: dict[frozenset[int], Item] = {}
-        async for key, step in Trails(commits, source.storage).removals():
-            if step.before is not None and is_original(step.before):
+        async for entry, item in self._removals(table):
+            if is_original(entry):
                 self._work.take(_ROW_BYTES)
-                item = table.item(table.cells(key, step.before), None)
-                removed[item.values] = item._replace(removed_at=step.revision)
+                removed[item.values] = item
         if not removed:
             return
         # the history doesn't say which of several equal rows was copied, and any of them keeps the data
@@ -355,9 +356,19 @@ class Copies:
             async for _, row in table.rows(commits.last):
                 yield table.item(row, None, columns)._replace(removed_at=commits.last + 1)
         if has_copied_rows:
-            async for key, step in Trails(commits, source.storage).removals():
-                if step.before is not None:
-                    yield table.item(table.cells(key, step.before), None)._replace(removed_at=step.revision)
+            async for _, item in self._removals(table):
+                yield item
+
+    async def _removals(self, table: _Table) -> AsyncIterator[tuple[Entry, Item]]:
+        """Yield the rows that staying commits have deleted. A renamed pair is not lost."""
+        commits = self._commits
+        storage = table.relation.storage
+        others = {one.storage for one in commits.catalogs.now.live.values() if not one.record.fields}
+        moves = await lifelines.read_moves(commits, storage, commits.before, others) if storage in others else {}
+        async for key, step in Trails(commits, storage).removals():
+            if step.before is not None and (step.revision, (storage, key)) not in moves:
+                item = table.item(table.cells(key, step.before), None)._replace(removed_at=step.revision)
+                yield step.before, await table.with_members(item, key, step.before, step.revision - 1)
 
     async def _lost_rows(self, undo: PairUndo) -> AsyncIterator[Item]:
         table = await _Table.of(self._commits, undo.id, is_before=True)
@@ -414,7 +425,7 @@ class Copies:
             undo = self._undos.get(id)
             name = table.relation.name if undo is None else undo.name
             async for key, episode in _episodes(commits, id):
-                if episode.after is not None and not episode.is_update:
+                if episode.after is not None and not episode.is_update and not (undo and key in undo.moved):
                     part: Hashable = id
                     if undo is not None:
                         part = None if key in undo.skipped else (id, key)

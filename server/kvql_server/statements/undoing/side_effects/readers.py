@@ -36,7 +36,6 @@ from kvql_server.statements.undoing.catalog.catalogs import Definitions, Relatio
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.report import Report
 from kvql_server.statements.undoing.findings import Group
-from kvql_server.statements.undoing.side_effects.already_undone import AlreadyUndone, UndoIndex
 from kvql_server.statements.undoing.side_effects.client_reads import ClientReads
 from kvql_server.statements.undoing.side_effects.taint_tracking import WHOLE, Reading, Span, WrongValues, in_value
 from kvql_server.statements.undoing.side_effects.unchecked import UncheckedCommits
@@ -111,7 +110,7 @@ def _incomplete(search: _Search) -> Notice:
 
 def _of_readers(commits: Commits, search: _Search) -> list[Notice]:
     """Return the notices about the readers that aren't undone, the certain ones first."""
-    readers = [one for one in search.found if not search.is_undone(one)]
+    readers = [one for one in search.found if one.revision not in search.undone]
     hint = _statement_for(commits, [one.revision for one in readers], is_complete=len(readers) == len(search.found))
     found = []
     for reading, deed in ((Reading.CERTAIN, "read"), (Reading.POSSIBLE, "possibly read")):
@@ -161,7 +160,7 @@ class _Search:
         self._client_reads: dict[str, ClientReads] = {}
         self._undos: list[int] = []
         """The commits that have undone the mistake."""
-        self._already_undone: dict[WrongValues, AlreadyUndone] = {}
+        self.undone = commits.requests.undone()
         self._last_purge = 0
         self.mistake = range(self._before + 1, self._last + 1)
         self.found: list[Reader] = []
@@ -187,9 +186,6 @@ class _Search:
             self.checked_until = revision
         return self.found
 
-    def is_undone(self, reader: Reader) -> bool:
-        return all(reader.revision in self._already_undone[table] for table in reader.written)
-
     async def has_mistake(self) -> bool:
         """Return whether the user's tables, or the definitions, have any commit of the mistake in their history."""
         snapshot = self._commits.transaction.snapshot
@@ -205,19 +201,17 @@ class _Search:
         commits = self._commits
         snapshot = commits.transaction.snapshot
         found: dict[int, _Written] = {}
-        unchecked = UncheckedCommits(commits)
-        undos = UndoIndex(commits.call.work)
+        unchecked = UncheckedCommits(commits, self.undone)
         before = self._before
         read_until = [await snapshot.statements_until(one.storage, before, _has_read) for one in self._tables]
         last_reader = max(read_until, default=before)
         for table in self._tables:
             # a write can correct a value for a client that reads it, and then writes to another table
             until = max(last_reader, self._last, *table.misdefined)
-            undone = self._already_undone[table] = AlreadyUndone(commits, table.storage, undos)
-            await unchecked.add_after(table.relation, max(until, table.since), undone)
+            await unchecked.add_after(table.relation, max(until, table.since))
             async for page in snapshot.commits(table.storage, max(before, table.since), until):
                 await commits.call.work.turn()
-                unchecked.add(table.relation.name, page, undone)
+                unchecked.add(table.relation.name, page)
                 table.overwrites.commit_revisions += [commit.revision for commit in page]
                 for commit in page:
                     is_wrong = commits.is_chosen(commit.revision) or commit.revision in table.misdefined

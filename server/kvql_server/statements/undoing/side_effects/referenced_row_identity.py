@@ -49,7 +49,7 @@ class Identities:
         self._values = values
         self._merge = merge
         self._changes: MutableMapping[str, list[_Change]] = {}
-        """Only a mixed part and reopened rows need these, because all other rows go back to the same moment."""
+        """Only rows that are merged by their trails need these, because all other rows go back to the same moment."""
 
     def note(self, key: str, episodes: Sequence[Episode]) -> None:
         changes = []
@@ -61,9 +61,6 @@ class Identities:
             changes.append(_Change(Moment(one.since, one.time), columns, born))
         self._changes[key] = changes
         self._changes = scratch.lightened(self._transaction.writes, self._changes)
-
-    def knows(self, key: str) -> bool:
-        return key in self._changes
 
     def moment(self, key: str, columns: Sequence[str]) -> Moment:
         """Return the moment at which a written row had the values that it gets in some columns."""

@@ -47,7 +47,7 @@ async def report_all(
         add(Group.COMPUTED, _replaced(commits, table, target))
         add(Group.NOT_UNDONE, await _missed_updates(commits, table, undo.returned))
         add(Group.COMPUTED, await _newer_than_scaling(commits, table))
-        add(Group.NOT_UNDONE, await _dropped_columns(commits, table))
+        add(Group.NOT_UNDONE, await _dropped_columns(commits, report, table))
 
 
 async def _staying(commits: Commits, table: Relation, after: int) -> AsyncIterator[Summary]:
@@ -56,7 +56,7 @@ async def _staying(commits: Commits, table: Relation, after: int) -> AsyncIterat
     async for page in snapshot.commits(table.storage, after, snapshot.revision):
         await commits.call.work.turn()
         for commit in page:
-            if not commits.is_chosen(commit.revision):
+            if commits.stays(commit.revision):
                 yield commit
 
 
@@ -130,7 +130,7 @@ async def _missed_updates(commits: Commits, table: Relation, returned: Counter[i
         for commit in page:
             size -= commit.inserted - commit.deleted  # the size before this commit
             is_whole = commit.updated >= size
-            if not commit.updated or not (is_whole or columns) or commits.is_chosen(commit.revision):
+            if not commit.updated or not (is_whole or columns) or not commits.stays(commit.revision):
                 continue
             # an ALTER and an undo can also count as updates of rows
             updates = [write for write in statements_of(commit.meta.statements) if write.updates]
@@ -168,7 +168,7 @@ async def _newer_than_scaling(commits: Commits, table: Relation) -> Notice | Non
     return None
 
 
-async def _dropped_columns(commits: Commits, table: Relation) -> Notice | None:
+async def _dropped_columns(commits: Commits, report: Report, table: Relation) -> Notice | None:
     """Count the rows whose earlier values cannot come back, because their columns were dropped later."""
     past = await column_history.of(commits.transaction, table.record)
     present = {field.number for field in table.record.fields}
@@ -184,7 +184,7 @@ async def _dropped_columns(commits: Commits, table: Relation) -> Notice | None:
     count = 0
     names: set[str] = set()
     async for page in Trails(commits, table.storage).episodes(sorted(shapes)):
-        for _, episodes in page:
+        for key, episodes in page:
             await commits.call.work.turn()
             changed = set()
             for episode in episodes:
@@ -193,6 +193,8 @@ async def _dropped_columns(commits: Commits, table: Relation) -> Notice | None:
                     old = shape.cells(episode.before)
                     new = {} if episode.after is None else shape.cells(episode.after)
                     changed.update([name for name in shape.fields if old.get(name) != new.get(name)])
+            if changed:  # an undo that brings the columns back must retry the row
+                report.unreverted.add_row(table.storage, key, episodes, is_whole=False)
             count += bool(changed)
             names |= changed
     if not count:

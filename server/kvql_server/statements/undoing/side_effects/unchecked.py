@@ -7,7 +7,7 @@ between them.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from functools import lru_cache
 from typing import Final
 
@@ -21,7 +21,6 @@ from kvql_server.sql.history import recorded_reads
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.statements.undoing.catalog.catalogs import Relation
 from kvql_server.statements.undoing.driver.commits import Commits
-from kvql_server.statements.undoing.side_effects.already_undone import AlreadyUndone
 
 COUNTED_MAX = 5_000
 """How many commits of a table are read just to count them. A small undo must stay fast in a long history."""
@@ -32,24 +31,21 @@ _ADVICE: Final = "with Django, set ATOMIC_REQUESTS"
 
 
 class UncheckedCommits:
-    def __init__(self, commits: Commits) -> None:
+    def __init__(self, commits: Commits, undone: Container[int]) -> None:
         self._commits = commits
+        self._undone = undone
         self._revisions: set[int] = set()
         self._tables: set[str] = set()
         self._is_exact = True
         self._has_postgres_commits = False
 
-    def add(self, table: str, page: Sequence[Summary], undone: AlreadyUndone) -> None:
+    def add(self, table: str, page: Sequence[Summary]) -> None:
         """Count commits after the start of the mistake. The user must be allowed to read the whole table."""
         commits = self._commits
-        undone.add(page)
         # nothing is left to check of a commit whose changes PURGE has erased
         writers = [one for one in page if not one.expired and (one.inserted or one.updated or one.deleted)]
         found = [one for one in writers if _is_unchecked(one.meta.statements)]
-        found = [
-            one for one in found if not (commits.is_chosen(one.revision) or one.revision in commits.reverted.commits)
-        ]
-        found = [one for one in found if one.revision not in undone]
+        found = [one for one in found if not (commits.is_chosen(one.revision) or one.revision in self._undone)]
         if found:
             commits.call.work.take(_REVISION_BYTES * len(found))
             self._revisions.update([one.revision for one in found])
@@ -57,7 +53,7 @@ class UncheckedCommits:
             self._has_postgres_commits |= any(origin.startswith(POSTGRES_SESSION) for origin in origins)
             self._tables.add(table)
 
-    async def add_after(self, table: Relation, revision: int, undone: AlreadyUndone) -> None:
+    async def add_after(self, table: Relation, revision: int) -> None:
         """Count a table's commits after a revision, which the report has no other reason to read."""
         snapshot = self._commits.transaction.snapshot
         count = 0
@@ -65,9 +61,8 @@ class UncheckedCommits:
             await self._commits.call.work.turn()
             if page and count >= COUNTED_MAX and table.name in self._tables:
                 self._is_exact = False
-                undone.stop()
                 return
-            self.add(table.name, page, undone)
+            self.add(table.name, page)
             count += len(page)
 
     def notices(self) -> list[Notice]:

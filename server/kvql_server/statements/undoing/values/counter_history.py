@@ -1,9 +1,9 @@
 """Track the fields of one pair that COUNTERS names, so that no amount is subtracted twice.
 
 Subtraction is not idempotent. If a mistake added 30 and an earlier undo has subtracted it, running the same undo again
-must leave the number alone. A condition or a range never selects such a change (``show_history.undone``). This module
-covers the remaining cases: a single revision, an earlier undo by a release that kept no record, and a pair that
-``RESTORE … AS OF`` has taken back to a time before the mistake.
+must leave the number alone. ``replay`` never reverts a change twice. This module covers what it can't see: an undo by a
+release that kept no record, a forced repetition, and a pair that ``RESTORE … AS OF`` has taken back to a time before
+the mistake.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class CounterHistory:
         if path not in self._subtracted:
             self._subtracted[path] = await self._earlier_undos(path)
             self.later_kinds[cells.name_of(path)] = (await self._history.effect(path)).kinds
-        return bool(episode.fields) or not any(one.covers(episode.until) for one in self._subtracted[path])
+        return bool(episode.reverted_fields) or not any(one.covers(episode.until) for one in self._subtracted[path])
 
     def was_subtracted(self, path: Path) -> bool:
         """Return whether an earlier undo has subtracted anything from a counter. Call ``is_due`` first."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from decimal import MAX_EMAX, MIN_EMIN, Context, Decimal, DecimalException, Inexact, InvalidOperation
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgspec
 
@@ -15,12 +15,10 @@ from kvql.values import Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.auth import rights_on
 from kvql_server.catalog.records import Field, Namespace
-from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id
+from kvql_server.statements.undoing.catalog.catalogs import Definitions
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.values import cells
 
-Counters: TypeAlias = dict[Id, set[int | str]]
-"""For each table, the numbers of its counters; for another namespace, the names of their members."""
 _DIGITS_MAX: Final = 5_000
 _EXACT: Final = Context(prec=_DIGITS_MAX, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[Inexact, InvalidOperation])
 _NUMBERS: Final = (Type.INTEGER, Type.DECIMAL, Type.FLOAT)
@@ -31,9 +29,9 @@ async def resolve(
     wanted: Sequence[pb.RestoreRevisionCommand.Counter],
     now: Definitions,
     earlier: Sequence[Definitions],
-) -> Counters:
+) -> frozenset[tuple[str, int | str]]:
     """Look up each name as it is now, and else in the earlier catalogs."""
-    found: Counters = {}
+    found: set[tuple[str, int | str]] = set()
     catalogs = [now, *earlier]
     for one in wanted:
         await commits.call.work.turn()
@@ -48,8 +46,8 @@ async def resolve(
             )
         records = [side.record for catalog in catalogs if (side := catalog.stored(table.id))]
         counter = _column(table.name, records, one.column).number if table.record.fields else one.column
-        found.setdefault(table.id, set()).add(counter)
-    return found
+        found.add((table.storage, counter))
+    return frozenset(found)
 
 
 def _column(table: str, records: Sequence[Namespace], name: str) -> Field:

@@ -29,14 +29,14 @@ class Later:
         self.counters = CounterHistory(history)
         self.findings = Findings()
         """The findings of the merge so far, for all episodes."""
-        self.kept: list[tuple[Episode, frozenset[str]]] = []
-        """The episodes that conflict, each with the fields that KEEP LATER or MERGE doesn't revert."""
+        self.kept: list[tuple[Episode, bool]] = []
+        """The episodes that KEEP LATER or MERGE doesn't revert completely, and whether all of each one stays."""
 
     # ── one field ─────────────────────────────────────────────────────────────────────────────────────────────
 
     def includes(self, path: Path) -> bool:
         """Return False if an earlier undo has already reverted this part of the episode."""
-        if not (path and self.episode.fields):
+        if not (path and self.episode.reverted_fields):
             return True
         return self.episode.includes(*map(cells.name_of, self.rules.values.aliases(path)))
 
@@ -99,7 +99,6 @@ class Later:
         steps = await self.history.standing()
         loss = None if lost is None else removals.Loss(lost, lost.revision)
         trails = self.rules.trails
-        steps = [step for step in steps if step.after is not None or not trails.is_void_deletion(step, self.episode)]
         return await removals.last_intended(trails, steps, time, self.rules.turn, loss) > self.episode.until
 
     async def counts(self, path: Path) -> bool:

@@ -10,9 +10,10 @@ from kvql.values.differences import HIDDEN
 from kvql_server.collections import heads, layout
 from kvql_server.collections.base import Collection
 from kvql_server.collections.member_pairs import Placed
-from kvql_server.engines.base import MEMBERS, Entry
+from kvql_server.engines.base import Entry
 from kvql_server.model.redis_texts import bytes_of, value_of
 from kvql_server.model.sameness import is_same_value
+from kvql_server.statements.show_history.undone import Request
 from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.catalog.catalogs import Sides
 from kvql_server.statements.undoing.driver.commits import Commits
@@ -63,9 +64,9 @@ class MemberMerge:
             self._values,
             (),
             commits.call.work.turn,
-            keeps=report.merges,
-            merges=report.merges,
-            is_deep=report.merges,
+            keeps=False,
+            merges=False,
+            is_deep=False,
             follows_writes=commits.follows_writes,
         )
         self.findings = Findings()
@@ -81,7 +82,9 @@ class MemberMerge:
         else:
             states = [now, *[change.before for change in changes], *[change.after for change in changes]]
             values = self._values
-            if self._report.merges and all(_is_document_text(values.whole(state)) for state in states):
+            if self._report.merges_for(changes[-1].request) and all(
+                _is_document_text(values.whole(state)) for state in states
+            ):
                 values = _Values(self.collection.kind, has_texts=True)
             part = await self._merged(place, changes, now, steps, values)
             known = [state for state in states if is_same_value(values.whole(state), part)]
@@ -102,11 +105,11 @@ class MemberMerge:
         self, place: str, changes: Sequence[Episode], now: Entry | None, steps: list[Step], values: _Values
     ) -> Any:
         key = self.collection.key
-        merges = self._report.merges
+        request = changes[-1].request
+        merges = self._report.merges_for(request)
+        rules = self._rules._replace(values=values, keeps=merges, merges=merges, is_deep=merges)
         whole = values.whole
-        later = Later(
-            PairHistory(self._rules._replace(values=values), key + layout.SEPARATOR + place, changes, now, steps)
-        )
+        later = Later(PairHistory(rules, key + layout.SEPARATOR + place, changes, now, steps))
         title = self.title(place, now or changes[0].before or changes[0].after)
         self.has_later_writes |= bool(steps)
         part = whole(now)
@@ -118,7 +121,7 @@ class MemberMerge:
             value, clashes = await merge((), sides, later)
             if clashes and is_same_value(sides.before, part):
                 later.findings.add(findings.changed_later(cells.VALUE) if steps else None)
-            elif clashes and not merges and not self._overwrites(title, now):
+            elif clashes and not merges and not self._overwrites(title, now, request):
                 self._leave(place, [one for one in changes if one.until <= change.until])
                 return part
             elif clashes and merges and is_same_value(value, part):
@@ -136,10 +139,9 @@ class MemberMerge:
         return part
 
     def _leave(self, place: str, changes: Sequence[Episode]) -> None:
-        """Note changes that stay. A later undo finds a member through its head, so the head must be retried too."""
+        """Note changes that stay, so that a later undo retries them."""
         key = self.collection.key
         self._report.unreverted.add_row(self._storage, key + layout.SEPARATOR + place, changes)
-        self._report.unreverted.add_row(self._storage.removesuffix(MEMBERS), key, changes)
 
     def title(self, place: str, entry: Entry | None) -> str:
         assert entry is not None
@@ -147,11 +149,11 @@ class MemberMerge:
             return f"member {HIDDEN}"
         return f"member {short(str(_member_in(self.collection.key, place, entry.value)))}"
 
-    def _overwrites(self, title: str, now: Entry | None) -> bool:
+    def _overwrites(self, title: str, now: Entry | None, request: Request | None) -> bool:
         conflict = Conflict(self.collection.namespace, "a member was removed later", self.collection.key)
         if now is not None:
             conflict = conflict._replace(reason=f"{title} was changed later", revisions=[now.revision])
-        return self._report.overwrites(conflict)
+        return self._report.overwrites(conflict, None, request)
 
     async def _write_computed(self, place: str, now: Entry | None, model: Entry, part: Any) -> None:
         """Give a member a part that none of its states has. ``model`` is any of these."""
@@ -182,10 +184,9 @@ class MemberMerge:
         if is_present:
             [found] = await self.collection.entries_at([ranked])
         else:
-            with self._commits.snapshot(
-                max(entry.revision, min(self._commits.before, self._rules.trails.since))
-            ) as earlier:
-                found = await earlier.get(self._storage, key + layout.SEPARATOR + ranked)
+            revision = max(entry.revision, min(self._commits.before, self._rules.trails.since))
+            with self._commits.snapshot(revision) as earlier:
+                found = await earlier.get(*self._rules.trails.place_at(key + layout.SEPARATOR + ranked, revision))
         assert found is not None
         return ranked, found.value
 

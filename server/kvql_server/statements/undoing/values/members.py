@@ -31,7 +31,6 @@ from kvql_server.statements.undoing.driver.report import Conflict, Report
 from kvql_server.statements.undoing.findings import Finding, Findings
 from kvql_server.statements.undoing.values import removals
 from kvql_server.statements.undoing.values.member_merge import MemberMerge, is_same
-from kvql_server.statements.undoing.values.multi_step_undo import Reopening
 from kvql_server.statements.undoing.values.removals import Loss
 from kvql_server.statements.undoing.values.trails import Episode, Step, Trails
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED
@@ -66,10 +65,27 @@ def meets_head(episodes: Sequence[Episode], now: Entry | None) -> bool:
     return any(entry is not None and is_head(entry.value) for entry in entries)
 
 
-class CollectionUndo:
-    """Undoes the collections of one namespace. Call ``undo`` with ascending keys, and then ``finish``."""
+class Replayed(NamedTuple):
+    """The trails and the episodes of a collection that is merged with all requests (``collection_replay``)."""
 
-    def __init__(self, commits: Commits, report: Report, relation: Relation, first_revision: int) -> None:
+    heads: Trails
+    members: Trails
+    episodes: Sequence[_Changed]
+
+
+class Merge(NamedTuple):
+    """What the merge of a collection has done."""
+
+    is_changed: bool
+    findings: Findings
+    has_later_writes: bool = False
+    is_skipped: bool = False
+
+
+class CollectionUndo:
+    """Undoes the collections of one namespace. Call ``merge`` and ``report`` with ascending keys, then ``finish``."""
+
+    def __init__(self, commits: Commits, report: Report, relation: Relation) -> None:
         self._commits = commits
         self._transaction = commits.transaction
         self._report = report
@@ -77,21 +93,27 @@ class CollectionUndo:
         self._record = relation.record
         self._storage = members_storage(relation.storage)
         self._pages = Trails(commits, self._storage).episodes()
-        self._heads = Trails(commits, relation.storage, first_revision)
-        since = first_revision if commits.is_mixed or first_revision < commits.before else commits.last
-        self._later = Trails(commits, self._storage, since)
-        self._of_lost = Trails(commits, self._storage, since)
-        """The same trails for expired members, so that each reader gets ascending keys."""
+        since = commits.before if commits.is_mixed else commits.last
+        later = [Trails(commits, self._storage, since) for _ in range(2)]
+        self._plain = Trails(commits, relation.storage), *later
+        # the third reads the same trails for expired members, so that each reader gets ascending keys
+        self._heads, self._later, self._of_lost = self._plain
         self._waiting = deque[_Changed]()
-        self._reopening = Reopening()
-        self._returned = 0
+        self._replayed: Replayed | None = None
+        self._merges = report.merges
+        self.returned = 0
         self._has_taken = False
         """Whether a member comes back that has left without its collection, or after a RENAME under another key."""
         self.removes = False
 
-    async def undo(self, key: str, episodes: Sequence[Episode], now: Entry | None, reopening: Reopening) -> bool:
-        """Undo the episodes of a head, from the oldest on, and those of its members. Return False for a skip."""
-        self._reopening = reopening
+    async def merge(
+        self, key: str, episodes: Sequence[Episode], now: Entry | None, replayed: Replayed | None = None
+    ) -> Merge:
+        """Undo the episodes of a head, from the oldest on, and those of its members."""
+        self._replayed = replayed
+        trails = self._plain if replayed is None else (replayed.heads, replayed.members, replayed.members)
+        self._heads, self._later, self._of_lost = trails
+        self._merges = self._report.merges_for(episodes[-1].request)
         before = episodes[0].before
         kinds = [_kind_of(side) for one in episodes for side in (one.before, one.after)]
         kind = _kind_of(before) if before is not None else next(filter(None, kinds), "")
@@ -104,8 +126,8 @@ class CollectionUndo:
             present = await self._as_collection(key, now.value, now.expires_at)
         elif not kind or (now is not None and _kind_of(now) != kind):
             if not self._may_replace(key, kind, episodes, now):
-                await self.leave(key, episodes)
-                return False
+                self._leave(key, episodes)
+                return Merge(False, found, is_skipped=True)
             self._transaction.delete(self._name, key, effect=None)
             self.removes = True
             present = None
@@ -130,36 +152,25 @@ class CollectionUndo:
             self._transaction.put(self._name, key, before.value, before.expires_at, effect=None)
             is_changed = True
         # the changes before a removal aren't undone, even if those after it are
-        removed = [one for one in episodes if self._report.merges and one.until < life.removed_at]
+        removed = [one for one in episodes if self._merges and one.until < life.removed_at]
         is_skipped = any(one.before is not None for one in removed)
         if is_skipped and len(removed) < len(episodes):
             found.add(findings.REMOVED_LATER)
-            await self._leave_removed(key, removed)
-        if is_changed:
-            found.add(reopening.finding)
+            self._leave(key, removed)
+        return Merge(is_changed, found, is_merged, is_skipped)
+
+    async def report(self, key: str, now: Entry | None, merge: Merge) -> None:
+        found = merge.findings
+        if merge.is_changed:
             await self._count(key, now, found)
-        elif found and not is_merged:
+        elif found and not merge.has_later_writes:
             summary = now and heads.summary(now.value)
             self._report.show("SKIP", self._name, key, summary, summary, found.remark())
-        if found or (is_merged and self._report.merges):
+        if found or (merge.has_later_writes and self._merges):
             self._report.add_pair(Conflict(self._name, "", key), found)
-        return not is_skipped
 
-    async def leave(self, key: str, episodes: Sequence[Episode]) -> None:
-        """Note that a whole collection stays as it is, so that a later undo can retry it."""
-        unreverted = self._report.unreverted
-        unreverted.add_row(self._storage.removesuffix(MEMBERS), key, episodes)
-        trail = await self._heads.of(key)
-        revisions = {step.revision for step in trail}
-        unreverted.add_commits(self._storage, [one for one in revisions if self._heads.reverts(key, one)])
-        unreverted.add_commits(self._storage, revisions & self._commits.earlier.in_transaction)
-
-    async def _leave_removed(self, key: str, episodes: Sequence[Episode]) -> None:
-        """Note that the oldest episodes of a collection stay in effect, so that a later undo can retry them."""
-        unreverted = self._report.unreverted
-        unreverted.add_row(self._storage.removesuffix(MEMBERS), key, episodes)
-        revisions = [step.revision for step in await self._heads.of(key) if step.revision <= episodes[-1].until]
-        unreverted.add_commits(self._storage, [one for one in revisions if self._heads.reverts(key, one)])
+    def _leave(self, key: str, episodes: Sequence[Episode]) -> None:
+        self._report.unreverted.add_row(self._storage.removesuffix(MEMBERS), key, episodes)
 
     async def _life(self, key: str, episodes: Sequence[Episode], now: Entry | None) -> _Life:
         first = episodes[0]
@@ -167,7 +178,7 @@ class CollectionUndo:
             return _Life()
         turn = self._commits.call.work.turn
         trail = await self._heads.of(key)
-        loss = removals.lost_by_expiry(self._commits, trail)
+        loss = removals.lost_by_expiry(self._commits, self._heads, key, trail)
         others = [step for step in trail if self._heads.stays(key, step.revision)]
         steps = await removals.standing(self._heads, others, first.until, turn)
         removed_at = await removals.last_intended(self._heads, steps, self._transaction.time, turn, loss)
@@ -192,7 +203,7 @@ class CollectionUndo:
             return True
         revisions = [] if now is None else [now.revision]
         conflict = Conflict(self._name, "it was written later, and its type has changed", key, revisions=revisions)
-        return self._report.overwrites(conflict, now and heads.summary(now.value))
+        return self._report.overwrites(conflict, now and heads.summary(now.value), episodes[-1].request)
 
     def _has_passed(self, time: int | None) -> bool:
         return time is not None and time <= self._transaction.time
@@ -227,9 +238,9 @@ class CollectionUndo:
                 self._transaction.delete(self._name, collection.key, effect=None)
             return existed
         self._report.expired += any(map(self._has_expired, episodes))
-        if self._report.merges and life.removed_at > episodes[-1].until:
+        if self._merges and life.removed_at > episodes[-1].until:
             members.findings.add(findings.REMOVED_LATER)
-            await self.leave(collection.key, episodes)
+            self._leave(collection.key, episodes)
             return False
         is_changed = existed and expires_at != collection.expires_at
         loss = life.loss
@@ -249,18 +260,12 @@ class CollectionUndo:
     async def _merge_members(self, members: MemberMerge, episodes: Sequence[Episode], life: _Life) -> bool:
         """Return whether the undone commits have changed the number or the order of the members."""
         collection = members.collection
-        since = life.removed_at if self._report.merges else 0
-        # if the commits have created the removed collection, its removal has left nothing of them to undo
-        keeps_older = any(one.before is not None and one.until < since for one in episodes)
+        since = life.removed_at if self._merges else 0
         shifts = False
         async for page in self._changed_members(collection):
             present = await collection.entries_at([place for place, _ in page])
             for (place, recorded), now in zip(page, present, strict=True):
                 changes = [self._as_seen(collection, one, episodes) for one in recorded if one.until > since]
-                if keeps_older and changes and recorded[0].until <= since:
-                    # a write must not mark the older changes as reverted
-                    removed = [one for one in recorded if one.until <= since]
-                    self._report.unreverted.add_row(self._storage, collection.key + layout.SEPARATOR + place, removed)
                 changes = [one for one in changes if not is_same(one.before, one.after)]
                 if not changes:
                     continue
@@ -270,7 +275,7 @@ class CollectionUndo:
                     steps = await self._steps(self._later, collection, place, changes[0].until, life.loss)
                 self._has_taken |= bool(steps) and now is None and changes[0].before is None
                 if await members.undo(place, changes, now, steps) and collection.kind not in (heads.HASH, heads.STREAM):
-                    self._returned += 1
+                    self.returned += 1
                     self._has_taken |= bool(steps) or _has_stayed(_head_during(changes[-1], episodes))
         return shifts
 
@@ -299,7 +304,7 @@ class CollectionUndo:
         collection = members.collection
         until = loss.head.revision
         # an expiry among the undone commits may be in the members' changes too, and must not count twice
-        merges = self._report.merges and until == loss.revision
+        merges = self._merges and until == loss.revision
         async for page in self._members_at(collection, loss.revision):
             present = await collection.entries_at([place for place, _ in page])
             for (place, old), now in zip(page, present, strict=True):
@@ -315,10 +320,11 @@ class CollectionUndo:
 
     async def _members_at(self, collection: Collection, revision: int) -> AsyncIterator[list[tuple[str, Entry]]]:
         work = self._commits.call.work
-        prefix, _ = layout.key_range(collection.key)
+        storage, owner = self._later.place_at(collection.key, revision)
+        prefix, _ = layout.key_range(owner)
         start = prefix + _tag_of(collection)
         with self._commits.snapshot(revision) as earlier:
-            async for page in earlier.scan(self._storage, start, start + layout.AFTER):
+            async for page in earlier.scan(storage, start, start + layout.AFTER):
                 async for piece in work.pieces([(key.removeprefix(prefix), entry) for key, entry in page]):
                     await work.turn()
                     await self._transaction.writing.spill_ahead(len(piece), work)
@@ -360,8 +366,8 @@ class CollectionUndo:
         """Yield places with their episodes."""
         prefix, end = layout.key_range(collection.key)
         wanted = prefix + _tag_of(collection)
-        if self._reopening.episodes is not None:
-            own = [(key.removeprefix(prefix), one) for key, one in self._reopening.members if key.startswith(wanted)]
+        if self._replayed is not None:
+            own = [(key.removeprefix(prefix), one) for key, one in self._replayed.episodes if key.startswith(wanted)]
             for start in range(0, len(own), PAGE):
                 await self._commits.call.work.turn()
                 await self._transaction.writing.spill_ahead(min(PAGE, len(own) - start), self._commits.call.work)
@@ -390,8 +396,8 @@ class CollectionUndo:
     # ── the notice ────────────────────────────────────────────────────────────────────────────────────────────
 
     async def finish(self) -> None:
-        if self._returned and (self._has_taken or await self._has_pops()):
-            self._report.notices.append(returned_notice(self._name, self._returned))
+        if self.returned and (self._has_taken or await self._has_pops()):
+            self._report.notices.append(returned_notice(self._name, self.returned))
 
     async def _has_pops(self) -> bool:
         commits = self._commits

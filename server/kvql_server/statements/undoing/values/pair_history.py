@@ -110,8 +110,7 @@ class PairHistory:
         """Return the fields that a change has written, and how, under the names that they have after the undo."""
         if step.after is None:
             return Facts({(): Kind.SET})
-        before = None if step.creates else step.before
-        facts = await self.rules.trails.facts.of(self._key, step.revision, before, step.after)
+        facts = await self.rules.trails.facts_of(self._key, step)
         return self.rules.values.renamed(facts, step.revision)
 
     # ── the writes to each field ──────────────────────────────────────────────────────────────────────────────
@@ -153,6 +152,8 @@ class PairHistory:
         self._note_statements(revision, statements, facts)
         self._casts.update(dict.fromkeys(facts.casts, revision))
         undone = statements.undone
+        if undone is not None and not facts.parts and not statements.overwrites:  # only the undo has written this row
+            undone = undone._replace(is_whole=True, overwrites=False)
         if undone is None or undone.overwrites:  # otherwise it has written only the parts that differ
             self._coverage.add(revision, facts)
         if step.creates:
@@ -161,9 +162,9 @@ class PairHistory:
         for path, old, new in write_summaries.differences((), before, after):
             changed.add(path)
             if not (cells.is_object(new) and write_summaries.is_made_by_fields(facts, path)):
-                self._add(
-                    path, Touch(revision, write_summaries.kind_of_change(facts, path, old, new), old, new, undone)
-                )
+                kind = write_summaries.kind_of_change(facts, path, old, new)
+                # another statement in the transaction of an undo may have added to its result
+                self._add(path, Touch(revision, kind, old, new, None if kind is Kind.ADDED else undone))
         for path, kind in facts.parts.items() if undone is None else ():
             if path in changed or kind is Kind.SET_IF_CHANGED:
                 continue
@@ -176,8 +177,6 @@ class PairHistory:
     async def _note_uncommitted(self, now: Entry) -> None:
         """Add the transaction's own earlier writes. They have no recorded facts yet, so they count as computed."""
         values = self.rules.values
-        if self.episodes[-1].until > self.rules.trails.newest:
-            return  # the row was reopened, so these writes are a part of its last episode
         for last in (await self.rules.trails.of(self._key))[-1:]:
             for path, old, new in write_summaries.differences((), values.whole(last.after), values.present(now)):
                 revision = max(last.revision, self.episodes[-1].until) + 1

@@ -7,7 +7,6 @@ from typing import Any, Final, NamedTuple
 
 from kvql_server.engines.base import Entry, WholeEntry
 from kvql_server.model.sameness import is_same_value
-from kvql_server.model.write_metadata import ALL_FIELDS
 from kvql_server.statements.undoing import findings
 from kvql_server.statements.undoing.values import cells, counters, merge_verification, removals
 from kvql_server.statements.undoing.values.later import Later
@@ -87,7 +86,7 @@ class PairMerge:
                 break
             if step.after is None or step.creates or step.after.expires_at != entry.expires_at:
                 return None
-            if not (await self._trails.facts.of(key, step.revision, step.before, step.after)).parts:
+            if not (await self._trails.facts_of(key, step)).parts:
                 return None  # it has asked for the same expiry again
             last = step.after
         return last
@@ -105,8 +104,8 @@ class PairMerge:
                 continue
             if outcome.stays and now is None and state is not None and is_repaired(episode, state):
                 continue  # undoing a newer episode has already brought the deleted row back
-            if outcome.conflict and (fields := _kept_fields(outcome, episode, state, values)) is not None:
-                later.kept.append((episode, fields))
+            if outcome.conflict and _is_left(outcome, episode, state, values):
+                later.kept.append((episode, state is None or is_same_value(outcome.value, state.value)))
             if total is not None:
                 is_other = now is not None and state is None and outcome.value is not GONE
                 outcome = _joined(total, outcome, replaces=is_other)
@@ -231,7 +230,7 @@ class PairMerge:
 
         The undo has nothing to write in that case, but the copy takes the place of the row.
         """
-        for before, after, _, until, *_ in await self._trails.episodes_of(key):
+        for before, after, _, until, *_ in self._trails.episodes_in(key, await self._trails.of(key)):
             if before is None or after is None or before.created_at != then.created_at:
                 continue
             if not self._rules.values.differ(before, after) and await self.is_same_row(key, after, until, now):
@@ -240,11 +239,12 @@ class PairMerge:
 
     async def is_same_row(self, key: str, then: Entry, revision: int, now: Entry) -> bool:
         """Return whether a key still belongs to the row that had it at a revision. A deleted row is the same again if
-        it came back as it was, as by an undo."""
+        it came back as it was, or if an undo of its deletion has brought it back."""
         content = self._rules.values.content
         if is_successor(then, now) or content(then, is_stored=True) == content(now, is_stored=False):
             return True
         last, own = then, then
+        deleted_in = 0
         endings: list[bool] = []  # for each deletion and insertion, whether this statement undoes it
         for step in await self._trails.of(key):
             await self._rules.turn()
@@ -254,11 +254,15 @@ class PairMerge:
             if state is None or not is_successor(last, state):
                 endings.append(self._trails.is_chosen(step.revision))
             if state is None:
+                deleted_in = step.revision if own is last else deleted_in
                 continue
             if is_successor(last, state):
                 own = state if own is last else own
-            elif content(own, is_stored=True) == content(state, is_stored=True):
-                own = state
+            else:
+                undone = (await self._trails.statements(step.revision)).undone
+                is_restored = undone is not None and undone.covers(deleted_in)
+                if is_restored or content(own, is_stored=True) == content(state, is_stored=True):
+                    own = state
             last = state
         if endings and all(endings) and not now.revision and now.created_at >= self._time:
             return True  # a newer part has brought it back
@@ -280,26 +284,21 @@ def is_repaired(episode: Episode, now: Entry | None) -> bool:
     return episode.after is None and is_same_value(episode.before.value, now.value)
 
 
-def _kept_fields(outcome: Outcome, episode: Episode, state: Entry | None, values: Documents) -> frozenset[str] | None:
-    """Return the fields of a conflicting episode that a later undo may retry, or None if there are none."""
+def _is_left(outcome: Outcome, episode: Episode, state: Entry | None, values: Documents) -> bool:
+    """Return whether a conflicting episode is still in effect, rather than repaired by a later write."""
     if is_repaired(episode, state):
-        return None
+        return False
     if outcome.stays or state is None:
-        return ALL_FIELDS
+        return True
     if not (episode.before and episode.is_update):
-        return ALL_FIELDS if is_same_value(outcome.value, state.value) else None
-    fields = set(outcome.columns)
-    if episode.changes_expiry and outcome.expires_at != episode.before.expires_at:
-        fields.add(EXPIRY)
-    if not fields:
-        return ALL_FIELDS
+        return is_same_value(outcome.value, state.value)
+    if not outcome.columns or (episode.changes_expiry and outcome.expires_at != episode.before.expires_at):
+        return True
     earlier = values.stored_cells(episode.before)
     current = cells.of_document(state.value) if cells.is_document(state.value) else {cells.VALUE: state.value}
-    for name in fields & earlier.keys():
-        # somebody has put the old value back, but a counter can also get there by chance
-        if is_same_value(earlier[name], current.get(name)) and counters.number_of(earlier[name]) is None:
-            fields.remove(name)
-    return frozenset(fields) or None
+    # a counter can also get back to its old value by chance
+    repaired = [name for name, cell in earlier.items() if is_same_value(cell, current.get(name))]
+    return any(name not in repaired or counters.number_of(earlier[name]) is not None for name in outcome.columns)
 
 
 def _joined(newer: Outcome, older: Outcome, *, replaces: bool) -> Outcome:

@@ -69,19 +69,19 @@ async def last_intended(trails: Trails, steps: Sequence[Step], time: int, turn: 
     return revision
 
 
-def lost_by_expiry(commits: Commits, trail: Sequence[Step]) -> Loss | None:
+def lost_by_expiry(commits: Commits, trails: Trails, key: str, trail: Sequence[Step]) -> Loss | None:
     """Find the first end of a key at a time that the undone commits have set."""
     wrong: set[int | None] = set()
     for step, following in zip_longest(trail, trail[1:]):
         head = step.after
         if head is None:
             continue
-        is_undone = step.revision <= commits.last and commits.is_chosen(step.revision)
+        is_undone = step.revision <= commits.last and trails.reverts(key, step.revision)
         if is_undone and head.expires_at != (step.before and step.before.expires_at):
             wrong.add(head.expires_at)
         if head.expires_at in wrong and has_expired(head, following.time if following else commits.transaction.time):
             # the members' own changes lead back to the start of a range, if it has the expiry too
-            is_inside = following is not None and following.revision <= commits.last and not commits.is_mixed
+            is_inside = following is not None and following.revision <= commits.last and trails.is_range
             return Loss(head, commits.before if is_inside else step.revision)
     return None
 

@@ -23,15 +23,16 @@ class Epochs:
         self._catalog: tuple[int, Definitions] | None = None
 
     async def boundaries(self, id: Id) -> list[int]:
-        """Return the sorted revisions of the part that have written the record of a namespace."""
+        """Return the sorted revisions that have written the record of a namespace since the trails begin."""
         commits = self._commits
         if self._boundaries is None:
             self._boundaries = {}
             snapshot = commits.transaction.snapshot
-            async for page in snapshot.history(SYSTEM_NAMESPACE, NAMESPACE, prefix_end(NAMESPACE), commits.before):
+            since = min(commits.before, commits.requests.since)
+            async for page in snapshot.history(SYSTEM_NAMESPACE, NAMESPACE, prefix_end(NAMESPACE), since):
                 for key, entry in page:
                     await commits.call.work.turn()
-                    if type(entry) is not Removed and commits.before < entry.revision <= commits.last:
+                    if type(entry) is not Removed and entry.revision > since:
                         own = decode_entry(entry, Namespace).identity(key.removeprefix(NAMESPACE))
                         self._boundaries.setdefault(own, []).append(entry.revision)
         return sorted(self._boundaries.get(id, []))

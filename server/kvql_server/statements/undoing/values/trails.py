@@ -8,19 +8,23 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import AsyncIterator, Container, Sequence
+from collections.abc import AsyncIterator, Container, Mapping, Sequence
+from copy import copy
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql_server.collections.layout import SEPARATOR
-from kvql_server.engines.base import Change, Entry, Page, Removed, members_storage
+from kvql_server.engines.base import MEMBERS as OF_MEMBERS
+from kvql_server.engines.base import Change, Entry, Page, Put, Removed, WholeEntry, members_storage
 from kvql_server.engines.sizes import pair_bytes
+from kvql_server.model import write_metadata
 from kvql_server.model.sameness import is_same_value
 from kvql_server.model.validation import is_head
-from kvql_server.model.write_metadata import ALL_EXCEPT, ALL_FIELDS, Path, is_within
+from kvql_server.model.write_metadata import Facts, Path, is_within
 from kvql_server.sql.history import undo_records
 from kvql_server.sql.history.recorded import statements_of, writes_to
 from kvql_server.sql.history.recorded_reads import CONSTRAINED, MEMBERS, VALUE, of_commit, overlap
 from kvql_server.sql.history.row_facts import FactReader, moves
+from kvql_server.statements.show_history.undone import Request
 from kvql_server.statements.undoing.driver.commits import Commits
 
 _LOOK_UPS_MAX: Final = 64
@@ -31,6 +35,8 @@ EXPIRY: Final = "key.expires_at"
 """Stands for the time of expiry among the fields of an episode."""
 States: TypeAlias = tuple[str, Entry | None, Entry | None, Entry | None]
 """A key, with its entries before the commits, after them, and now."""
+Place: TypeAlias = tuple[str, str]
+"""A storage and a key."""
 _Group: TypeAlias = tuple[str, list[Any]]
 """A key with its states, as ``Snapshot.history`` returns them."""
 
@@ -73,6 +79,8 @@ class Statements(NamedTuple):
     """The revisions that their ``RESTORE … AS OF`` went back to. Releases before 0.9 didn't record them."""
     only_restores: bool
     undone: Undone | None
+    overwrites: bool
+    """Whether one of them is an undo with DO UPDATE."""
     pops: bool
     drains: bool
     needs_number: bool
@@ -100,9 +108,10 @@ def _undone_by(lines: str) -> Undone | None:
     record = undo_records.of_commit(lines)
     if record is None:
         return Undone(revisions, len(statements) == 1 and statements[0].is_whole, overwrites)
-    if record.commits:
-        revisions = range(min(record.commits), max(record.commits) + 1)
-    return Undone(revisions, len(statements) == 1, overwrites, record.commits)
+    commits = record.mentioned if record.is_repeatable else record.commits
+    if commits:
+        revisions = range(min(commits), max(commits) + 1)
+    return Undone(revisions, len(statements) == 1, overwrites, commits)
 
 
 class Episode(NamedTuple):
@@ -114,17 +123,16 @@ class Episode(NamedTuple):
     since: int
     until: int
     time: int
-    fields: frozenset[str] = ALL_FIELDS
-    """If an earlier undo has reverted some fields of these changes, the names of the others. See ``ALL_EXCEPT``."""
+    reverted_fields: frozenset[str] = frozenset()
+    """The fields that an undo which can't be rewound has already reverted."""
+    request: Request | None = None
+    """None for the request of the statement itself."""
+    revisions: tuple[int, ...] = ()
+    """The commits that stay in effect if the episode does. By default, these are all from ``since`` to ``until``."""
 
     def includes(self, *names: str) -> bool:
         """Return whether a field, or anything inside it, is still to be undone. Pass each name that it has had."""
-        if self.fields == ALL_FIELDS:
-            return True
-        is_listed = any(is_within(name, self.fields) for name in names)
-        if ALL_EXCEPT in self.fields:
-            return not is_listed
-        return is_listed or any(is_within(one, names) for one in self.fields)
+        return not any(is_within(name, self.reverted_fields) for name in names)
 
     @property
     def is_update(self) -> bool:
@@ -173,40 +181,77 @@ class Trails:
         tables = [table for catalog in commits.catalogs for table in catalog.live.values()]
         self._names = {table.name for table in tables if storage in (table.storage, members_storage(table.storage))}
         self._is_of_pairs = any(table.storage == storage for table in tables)
-        self._reopened = commits.earlier.reopened.setdefault(storage.removesuffix(members_storage("")), {})
-        is_range = not commits.is_mixed and self.since >= commits.before
+        self._reverted: Mapping[str, Container[int]] | None = None
+        self._places: Mapping[int, Place] = {}
+        self._others: dict[str, Trails] = {}
+        is_range = not commits.is_mixed and self.since >= commits.before and not commits.requests.undos
         later = commits.last if is_range else self.since  # a large accident need not be read again
         self.facts = FactReader(commits.transaction.snapshot, storage, later, self._work, self._names)
 
-    def _fields_to_revert(self, key: str, revision: int) -> frozenset[str] | None:
-        if self._reopened:
-            row = key if self._is_of_pairs else key.partition(SEPARATOR)[0]
-            if revision in self._reopened.get(row, ()):
-                return ALL_FIELDS
-        return self._commits.reverted.remaining(self.storage, key, revision) if self.is_chosen(revision) else None
+    def showing(
+        self, steps: dict[str, list[Step]], reverted: Mapping[str, Container[int]], places: Mapping[int, Place]
+    ) -> Trails:
+        """Return trails that have only the given steps, for the merge of a ``replay.Plan``."""
+        shown = copy(self)
+        shown._known = steps
+        shown._reverted = reverted
+        shown._places = places
+        return shown
 
     def reverts(self, key: str, revision: int) -> bool:
         """Return whether the statement undoes a change of a pair."""
-        return self._fields_to_revert(key, revision) is not None
+        return self.is_chosen(revision) if self._reverted is None else revision in self._reverted.get(key, ())
 
     def stays(self, key: str, revision: int) -> bool:
         """Return whether a change of a pair counts as other work, which the merge must respect."""
-        return not (self.reverts(key, revision) or self._commits.reverted.is_overridden(self.storage, key, revision))
+        return not self.reverts(key, revision)
 
-    def is_void_deletion(self, step: Step, episode: Episode) -> bool:
-        """Return whether a deletion after an episode is undone, or has only undone an insertion after that episode.
+    @property
+    def is_range(self) -> bool:
+        """Whether the statement undoes all changes of the part's revisions."""
+        return self._reverted is None and not self._commits.is_mixed
 
-        The trail alone doesn't show this if an undo has left the row unwritten, or shares its commit with another undo.
-        """
-        earlier = self._commits.earlier
-        revision = step.revision
-        if (undo := earlier.by_revision.get(revision)) is not None:
-            is_redo = any(one in undo.record.commits for one in earlier.by_revision)
-            return undo.is_alone and undo.oldest > episode.until and not is_redo
-        is_whole = revision not in earlier.skipped or revision in self._commits.reverted.commits
-        return is_whole and revision in earlier.standing
+    def place_at(self, key: str, revision: int) -> Place:
+        """Return where a pair or member was after a revision, which is elsewhere if it has been renamed."""
+        if not self._places:
+            return self.storage, key
+        storage, head = self._places.get(revision) or self._places[max([one for one in self._places if one < revision])]
+        suffix = OF_MEMBERS if self.storage.endswith(OF_MEMBERS) else ""
+        return storage + suffix, head + "".join(key.partition(SEPARATOR)[1:])
+
+    def _reader(self, storage: str) -> FactReader:
+        if storage != self.storage and storage not in self._others:
+            self._others[storage] = Trails(self._commits, storage, self.since)
+        return self._others.get(storage, self).facts
+
+    async def facts_of(self, key: str, step: Step) -> Facts:
+        storage, key = self.place_at(key, step.revision)
+        if storage != self.place_at(key, step.revision - 1)[0]:  # a rename into another namespace has no facts
+            return write_metadata.parsed(write_metadata.KEPT)
+        if step.revision > self.newest:
+            write = self._commits.transaction.writes.write(storage, key)
+            return write_metadata.parsed(write.facts if isinstance(write, Put) else "")
+        return await self._reader(storage).of(key, step.revision, None if step.creates else step.before, step.after)
+
+    async def with_own_write(self, key: str, steps: list[Step] | None = None) -> list[Step]:
+        """Return a trail followed by the write of the open transaction, which no history shows."""
+        steps = await self.of(key) if steps is None else steps
+        transaction = self._commits.transaction
+        write = transaction.writes.write(self.storage, key)
+        if write is None and self.storage not in transaction.writes.cleared:
+            return steps
+        revision = self.newest + 1
+        time = transaction.time
+        last = steps[-1].after if steps else await transaction.snapshot.get(self.storage, key)
+        entry = None
+        if isinstance(write, Put):
+            version, created_at = (last.version + 1, last.created_at) if last and type(write) is Put else (1, time)
+            entry = WholeEntry(write.value, revision, version, created_at, time, "", "", write.expires_at)
+        return [*steps, Step(revision, time, last, entry)] if last or entry else steps
 
     async def of(self, key: str) -> list[Step]:
+        if self._reverted is not None:
+            return self._known.get(key, [])
         if key not in self._known:
             self._look_ups += 1
             if self._look_ups > _LOOK_UPS_MAX and key > self._scanned_to:
@@ -302,48 +347,47 @@ class Trails:
             async for changes in commits.changes(self.storage):
                 yield [(one.key, [self.episode_of(one)]) for one in changes]
             return
-        staying = commits.staying.get(self.storage, ())
-        async for groups in self._groups("", None, commits.chosen):
-            async for piece in self._work.pieces(groups):
-                self._known = {key: self._steps(states) for key, states in piece}
-                found = [
-                    (key, self._episodes(key, self._within_part(steps), boundaries))
-                    for key, steps in self._known.items()
-                ]
-                yield [(key, episodes) for key, episodes in found if episodes and key not in staying]
+        async for page in self.changed():
+            found = [(key, self.episodes_in(key, steps, boundaries)) for key, steps in page]
+            yield [(key, episodes) for key, episodes in found if episodes]
 
-    def _within_part(self, steps: list[Step]) -> list[Step]:
-        """Trails can begin before the part, but the chosen commits there are reverted by an older part."""
-        return [step for step in steps if self._commits.before < step.revision <= self._commits.last]
+    async def changed(self) -> AsyncIterator[list[tuple[str, list[Step]]]]:
+        """Yield the keys that the part has to look at in their order, each with its trail."""
+        commits = self._commits
+        staying = commits.staying.get(self.storage, ())
+        sizes = commits.sizes.get(self.storage)
+        revisions = commits.chosen or range(commits.before + 1, commits.last + 1)
+        if sizes is not None and sum(sizes.values()) <= _LOOK_UPS_MAX:  # a scan would read the whole table
+            keys: set[str] = set()
+            for revision in sizes:
+                async for changes in commits.transaction.snapshot.changes(self.storage, revision - 1, revision):
+                    keys.update([change.key for change in changes if change.key not in staying])
+            found = {key: await self.of(key) for key in sorted(keys)}
+            self._known = found
+            yield list(found.items())
+            return
+        async for groups in self._groups("", None, revisions):
+            async for piece in self._work.pieces(groups):
+                self._known = {key: self._steps(states) for key, states in piece if key not in staying}
+                yield list(self._known.items())
 
     def episode_of(self, change: Change) -> Episode:
         commits = self._commits
         return Episode(change.previous, change.entry, commits.before, commits.last, commits.began_at)
 
-    async def episodes_of(self, key: str) -> list[Episode]:
-        return self._episodes(key, await self.of(key), ())
-
-    def _episodes(self, key: str, steps: list[Step], boundaries: Sequence[int]) -> list[Episode]:
+    def episodes_in(self, key: str, steps: list[Step], boundaries: Sequence[int] = ()) -> list[Episode]:
+        """Trails can begin before the part, but the chosen commits there are reverted by an older part."""
         found: list[Episode] = []
         goes_on = False
         for step in steps:
-            if step.revision > self._commits.last:
-                break
-            fields = self._fields_to_revert(key, step.revision)
-            goes_on = goes_on and fields == found[-1].fields
-            if fields is None:
-                continue
-            if goes_on and bisect_left(boundaries, found[-1].until) == bisect_left(boundaries, step.revision):
+            if not (self._commits.before < step.revision <= self._commits.last and self.reverts(key, step.revision)):
+                goes_on = False
+            elif goes_on and bisect_left(boundaries, found[-1].until) == bisect_left(boundaries, step.revision):
                 found[-1] = found[-1]._replace(after=step.after, until=step.revision)
             else:
-                found.append(Episode(step.before, step.after, step.revision - 1, step.revision, step.time, fields))
+                found.append(Episode(step.before, step.after, step.revision - 1, step.revision, step.time))
                 goes_on = True
         return [one for one in found if one.before is not None or one.after is not None]
-
-    def cancel_out(self, key: str, steps: list[Step]) -> bool:
-        """Return whether the part has changed a pair, but only by inserting and then removing it."""
-        own = self._within_part(steps)
-        return any(self.reverts(key, step.revision) for step in own) and not self._episodes(key, own, ())
 
     async def is_transient(self, key: str, episode: Episode) -> bool:
         """Return whether an episode lies between a chosen insertion and a chosen deletion, with no other change in
@@ -371,7 +415,7 @@ class Trails:
         async for page in snapshot.commits(self.storage, self.since, snapshot.revision):
             await self._work.turn()
             revisions.update([one.revision for one in page if one.deleted and not one.expired])
-        if not (revisions := {revision for revision in revisions if not self.is_chosen(revision)}):
+        if not (revisions := {revision for revision in revisions if self._commits.stays(revision)}):
             return
         async for groups in self._groups("", None, revisions):
             for key, states in groups:
@@ -411,7 +455,8 @@ class Trails:
         return None
 
     async def statements(self, revision: int) -> Statements:
-        lines = await self.facts.statements(revision)
+        reader = self._reader(self.place_at("", revision)[0])
+        lines = self._commits.open_lines if revision > self.newest else await reader.statements(revision)
         if lines not in self._statements:
             writes = writes_to(lines, self._names)
             paths = self._paths_read(lines)
@@ -422,6 +467,7 @@ class Trails:
                 restored_to=undo_records.restored_revisions(lines, self.storage),
                 only_restores=all(one.restores for one in writes),
                 undone=_undone_by(lines),
+                overwrites=any(one.overwrites for one in writes),
                 pops=any(one.pops for one in writes),
                 drains=not lines or any(one.drains for one in writes),
                 needs_number=not lines or any(one.needs_value for one in writes),

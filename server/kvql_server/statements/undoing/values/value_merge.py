@@ -68,9 +68,15 @@ class Documents:
     """Whether a change of the columns reaches rows that the commits have not written."""
     alterations: Collection[int] = ()
     """The revisions that have changed columns. Some engines write all rows for that."""
+    conversions: Collection[int] = ()
+    """Those of them that have computed new values, so that older states of a row can't be compared with newer ones."""
 
     def earlier(self, before: Entry) -> Any:
         return before.value
+
+    def current(self, entry: Entry | None) -> Entry | None:
+        """Return an entry that comes from the engine as the transaction would read it now."""
+        return entry
 
     def title(self, now: Entry | None, earlier: Entry | None) -> str:
         """Return the primary key of a pair, from its present state or else from one that the engine has kept."""
@@ -231,6 +237,7 @@ class Rows(Documents):
         self._before.renamings = enum_labels.of_columns(span.renamed_before, following)
         self._after.renamings = enum_labels.of_columns(span.renamed_after, following)
         self.alterations = {change.step.revision for change in past.changes}
+        self.conversions = {one.step.revision for one in past.changes if one.is_retyped or one.is_computed}
         plain = [field.name for field in target.fields if not field.generated]
         self._compared = [name for name in plain if name in self._after.fields and name in self._now.fields]
         self._merged = [name for name in self._compared if name in self._before.fields]
@@ -295,6 +302,10 @@ class Rows(Documents):
 
     def earlier(self, before: Entry) -> Any:
         return self._before.conversion.value(before.value, before.revision)
+
+    def current(self, entry: Entry | None) -> Entry | None:
+        converted: Entry | None = self._now.conversion.entry(entry)
+        return converted
 
     def title(self, now: Entry | None, earlier: Entry | None) -> str:
         row = cells.of_row(now.value) if now else self._now.cells(earlier) if earlier else {}

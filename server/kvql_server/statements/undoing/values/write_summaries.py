@@ -174,9 +174,9 @@ def _apply_undo(standing: list[Touch], touch: Touch, undone: Undone, episodes: S
         return
     # what an undo has subtracted already must not be subtracted again
     overlapping = [one for one in episodes if one.since < revisions.stop - 1 and revisions.start <= one.until]
-    # an episode with ``fields`` consists of exactly what that undo left in place
+    # an episode with ``reverted_fields`` consists of exactly what that undo left in place
     is_repeated = any(
-        not one.fields and any(map(undone.covers, range(one.since + 1, one.until + 1))) for one in overlapping
+        not one.reverted_fields and any(map(undone.covers, range(one.since + 1, one.until + 1))) for one in overlapping
     )
     is_unclear = not undone.is_whole and any(standing[at].kind is not Kind.ADDED for at in covered)
     kind = Kind.ADDED

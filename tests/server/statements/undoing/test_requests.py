@@ -1,0 +1,120 @@
+"""Each step merges its rows with all requests, and retries what earlier steps have left of related data."""
+
+from contextlib import closing
+from itertools import permutations
+
+import pytest
+
+from tests.repetitions import enough
+from tests.server.statements.undoing import against_oracle
+from tests.server.statements.undoing.twins import Store
+
+SETUP = """CREATE TABLE customers (id int PRIMARY KEY, balance int);
+    CREATE TABLE orders (id int PRIMARY KEY, customer int REFERENCES customers);
+    INSERT INTO customers VALUES (1, 10), (2, 20); INSERT INTO orders VALUES (1, 1), (3, 2); PUT k 100"""
+MERGE = "ON CONFLICT MERGE"
+
+
+@pytest.fixture
+def store():
+    with closing(Store(script=SETUP)) as made:
+        yield made
+
+
+@pytest.mark.parametrize("subject", against_oracle.SUBJECTS)
+@pytest.mark.parametrize("count", [4, pytest.param(enough(40, soak=2500), marks=pytest.mark.long)])
+def test_steps_agree_with_a_single_undo_and_the_oracle(subject, count):
+    endings = [against_oracle.play(subject, count, number) for number in range(count)]
+    assert sum(ending.startswith("equals the oracle") for ending in endings) >= count / 2
+
+
+@pytest.mark.parametrize("order", permutations(range(3)))
+def test_a_child_comes_back_in_any_order(store, order):
+    before = store.state()
+    mistakes = ["UPDATE customers SET balance = 0", "DELETE FROM orders", "DELETE FROM customers WHERE id = 2"]
+    undos = list(map(store.happen, mistakes))
+    for at in order:
+        store(f"{undos[at]} {MERGE}")
+    assert store.state() == before
+    assert len(store("SHOW HISTORY WHERE undone()")) == 3
+
+
+def test_an_expiry_that_passes_between_the_steps(store):
+    undos = list(map(store.happen, ["EXPIRE k 5s", "PERSIST k"]))
+    store.clock.advance(10)
+    for undo in undos:
+        store(f"{undo} {MERGE}")
+    assert store("SELECT value, key.ttl FROM main") == [(100, None)]
+
+
+def test_a_step_names_what_an_earlier_one_has_left(store):
+    balances, orders, _ = map(
+        store.happen, ["UPDATE customers SET balance = 0", "DELETE FROM orders", "INSERT INTO orders VALUES (3, 1)"]
+    )
+    store(f"{orders} {MERGE}")
+    assert "orders (id)=(3)" in store.first.result(f"{balances} {MERGE}").notices[0].message
+
+
+def test_undoing_an_earlier_step_withdraws_only_its_request(store):
+    undos = list(map(store.happen, ["UPDATE customers SET balance = 0", "DELETE FROM orders"]))
+    withdrawal, _ = [store.happen(f"{undo} {MERGE}") for undo in undos]
+    store(f"{withdrawal} {MERGE}")
+    assert store("SELECT sum(balance), (SELECT count(*) FROM orders) FROM customers") == [(0, 2)]
+
+
+def test_a_step_without_a_clause_does_not_fail_for_what_is_left(store):
+    balances, orders, _ = map(
+        store.happen, ["UPDATE customers SET balance = 0", "DELETE FROM orders", "INSERT INTO orders VALUES (3, 1)"]
+    )
+    store(f"{orders} {MERGE}")
+    assert "orders (id)=(3)" in store.first.result(balances).notices[0].message
+    assert store("SELECT sum(balance) FROM customers") == [(30,)]
+
+
+@pytest.mark.parametrize("is_overwriting_first", [False, True])
+def test_each_commit_keeps_its_own_choice(store, is_overwriting_first):
+    store('PUT d {"x": 0, "y": 0}')
+    x, y, _ = [store.happen(f"UPDATE main SET {one} WHERE key = 'd'") for one in ("x = 1", "y = 1", "x = 2, y = 2")]
+    steps = [f"{y} ON CONFLICT KEEP LATER", f"{x} ON CONFLICT DO UPDATE"]
+    store("; ".join(steps[:: -1 if is_overwriting_first else 1]))
+    assert store("SELECT x, y FROM main WHERE key = 'd'") == [(0, 2)]
+
+
+@pytest.mark.parametrize("clause", ["", MERGE, "ON CONFLICT DO UPDATE", "COUNTERS (main.x)"])
+def test_a_choice_does_not_cover_the_writes_after_its_request(store, clause):
+    store('PUT d {"x": 0, "y": 0}')
+    x, y = [store.happen(f"UPDATE main SET {one} WHERE key = 'd'") for one in ("x = 1", "y = 1")]
+    store(f"{x} ON CONFLICT DO UPDATE; UPDATE main SET x = 1 WHERE key = 'd'")
+    notices = store.first.result(f"{y} {clause}").notices
+    assert store("SELECT x, y FROM main WHERE key = 'd'") == [(1, 0)]
+    assert not [one for one in notices if one.message.startswith("not undone")]
+
+
+def test_counters_are_remembered_for_later_steps(store):
+    first, second, _ = map(store.happen, ["UPDATE k 150", "UPDATE k 170", "UPDATE k 171"])
+    store(f"{first} COUNTERS (main.value); UPDATE k (value * 2); UPDATE k (value - 121)")
+    store(f"{second} COUNTERS (main.value)")
+    assert store("SELECT value FROM main") == [(101,)]
+
+
+@pytest.mark.parametrize("other", ["UPDATE k (value + 1)", "UPDATE customers SET balance = 1"])
+def test_other_writes_in_the_transaction_of_an_undo_stay(store, other):
+    first, second = map(store.happen, ["UPDATE k (value + 50)", "UPDATE k (value + 20)"])
+    store(f"BEGIN; {first} {MERGE}; {other}; COMMIT; {second} {MERGE}")
+    assert store("SELECT value, (SELECT sum(balance) FROM customers) FROM main")[0] in [(101, 30), (100, 2)]
+
+
+@pytest.mark.parametrize("order", permutations(range(2)))
+@pytest.mark.parametrize("change", ["ALTER TABLE customers DROP balance", "DROP TABLE customers CASCADE"])
+def test_a_change_is_undone_once_its_column_is_back(store, order, change):
+    before = store.state()
+    undos = list(map(store.happen, ["UPDATE customers SET balance = 0", change]))
+    for at in order:
+        store(f"{undos[at]} {MERGE}")
+    assert store.state() == before
+
+
+def test_a_request_that_wrote_nothing_can_be_withdrawn(store):
+    orders, customer = map(store.happen, ["DELETE FROM orders WHERE id = 3", "DELETE FROM customers WHERE id = 2"])
+    store(f"{store.happen(f'{orders} {MERGE}')}; {customer}")
+    assert store("SELECT count(*), (SELECT count(*) FROM orders) FROM customers") == [(2, 1)]
