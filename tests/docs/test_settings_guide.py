@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+import socket
+from contextlib import suppress
 
 import pytest
 
@@ -13,6 +15,12 @@ from tests.servers import BIN, wait_until
 from tools.processes import free_ports
 
 PAGE = (ROOT / "docs" / "guides" / "settings.md").read_text(encoding="utf-8")
+
+
+def is_listening(port: int) -> bool:
+    with suppress(OSError), socket.create_connection(("localhost", port)):
+        return True
+    return False
 
 
 def test_each_failure_has_its_test() -> None:
@@ -36,7 +44,7 @@ def test_the_guide_works_as_printed(open_terminal, tmp_path, request):  # noqa: 
 
     @request.addfinalizer
     def stop() -> None:
-        run(client, "kill $service; wait")
+        run(client, "kill $(jobs -p); wait")
         server.sendcontrol("c")
         server.expect_exact("$ ")
 
@@ -45,13 +53,16 @@ def test_the_guide_works_as_printed(open_terminal, tmp_path, request):  # noqa: 
     for label, text in re.findall(r"^```(.+?)\n(.*?)^```", page, re.MULTILINE | re.DOTALL):
         if label == "sh server":
             server.send(text)
-            server.expect_exact("--password-file")
-        elif label == "console":
+            wait_until(lambda: is_listening(ports["7443"]) and (tmp_path / "data" / "admin-password").exists())
+        elif label.startswith("console"):
+            if label == "console outage":
+                server.sendcontrol("c")
+                server.expect_exact("$ ")
             for command, shown in steps(text, "$ "):
-                if command.startswith("curl"):  # a person types more slowly than a change travels
+                if command.startswith(("curl", "tail")):  # a person types more slowly than a change travels
                     wait_until(lambda command=command, shown=shown: run(client, command).strip() == shown.strip())
                 else:  # the shell prints the numbers of its jobs
-                    compare(shown, re.sub(r"^\[1\].*\n?", "", run(client, command), flags=re.MULTILINE))
+                    compare(shown, re.sub(r"^\[\d\].*\n?", "", run(client, command), flags=re.MULTILINE))
         elif label != "python":  # test_documents.py runs those
             _, name = label.split(" file=")
             (tmp_path / name).write_text(text, encoding="utf-8")
