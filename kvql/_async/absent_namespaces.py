@@ -44,11 +44,14 @@ async def note(connection: AsyncConnection, name: str, creation: str) -> None:
 
 async def _may_create(connection: AsyncConnection, creation: str) -> bool:
     """Try the statement and roll it back. If it is refused, the namespace may be one that the user can't see."""
+
+    async def rehearse(trial: AsyncConnection) -> None:
+        await trial.execute(creation)
+        raise _Rollback
+
     try:
         with suppress(_Rollback), outside_blocks():
-            async with connection.transaction() as trial:
-                await trial.execute(creation)
-                raise _Rollback
+            await connection.transaction().run(rehearse)
     except errors.Error as e:
         if e.sqlstate not in MAY_NOT_CREATE:
             raise

@@ -45,11 +45,14 @@ def note(connection: Connection, name: str, creation: str) -> None:
 
 def _may_create(connection: Connection, creation: str) -> bool:
     """Try the statement and roll it back. If it is refused, the namespace may be one that the user can't see."""
+
+    def rehearse(trial: Connection) -> None:
+        trial.execute(creation)
+        raise _Rollback
+
     try:
         with suppress(_Rollback), outside_blocks():
-            with connection.transaction() as trial:
-                trial.execute(creation)
-                raise _Rollback
+            connection.transaction().run(rehearse)
     except errors.Error as e:
         if e.sqlstate not in MAY_NOT_CREATE:
             raise

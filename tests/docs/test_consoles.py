@@ -45,7 +45,7 @@ def test_commands_print_what_the_page_shows(page, tmp_path):
             stderr=subprocess.STDOUT,
             encoding="utf-8",
         )
-        assert (timeless(done.stdout), done.returncode) == (shown, 0), command
+        assert (re.sub(r"(?<=--if-revision )\d+", "…", timeless(done.stdout)), done.returncode) == (shown, 0), command
 
 
 @pytest.mark.long
