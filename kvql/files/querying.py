@@ -20,7 +20,7 @@ from kvql.files.column_checks import ColumnChecks, relation_of
 from kvql.files.column_flow import ColumnFlow, Relation
 from kvql.files.column_types import declare_numbers, typed_source
 from kvql.files.habits import habit_notices
-from kvql.files.hints import add_option, clauses_in
+from kvql.files.hints import add_option, clauses_in, join_hints
 from kvql.files.host import STANDARD_INPUT, Host
 from kvql.files.options import AUTOMATIC
 from kvql.files.reading import Active, DataFile
@@ -94,6 +94,7 @@ class Files:
         self.identities: dict[Notice, Hashable] = {}
         """For each notice, a key that is the same in all statements, although their hints and prefixes differ."""
         self._date_hints: list[str | None] = []
+        self._sheet_hints: list[str] = []
         self._is_one = len(found(statement, ast.File)) == 1
         self._sources: dict[int, ast.File] = {}
         """For each file in the statement, by its identity, its key in ``_inputs``."""
@@ -141,6 +142,8 @@ class Files:
             names = {name for opened in self._inputs.values() for name in opened.rows.message.columns}
             if "column1" in names and "column0" not in names:
                 error.hint = "columns are numbered from 1, so write column1 for the first and column2 for the second"
+        if self._sheet_hints and error.sqlstate == errors.UNKNOWN_COLUMN:
+            error.hint = join_hints([error.hint, self._sheet_hints[0]])
 
     def _add_notices(self, opened: _Opened) -> None:
         notices = _notices(opened.files, opened.name, opened.used)
@@ -163,6 +166,8 @@ class Files:
             self.identities[shown] = os.path.abspath(path or opened.name), notice
             if any(clause.option == "date_format" for clause in clauses_in(notice.hint)):
                 self._date_hints.append(shown.hint)
+            if any(clause.option == "sheet" for clause in clauses_in(notice.hint)):
+                self._sheet_hints.append(f"{shown.message}; {shown.hint}")
 
     def _open(self, node: ast.File) -> None:
         plain = ast.File(node.path, node.format, node.options, is_described=node.is_described)

@@ -46,6 +46,7 @@ _FRACTION: Final = re.compile("-?[0-9]+[.,][0-9]+(?:[eE][-+]?[0-9]+)?")
 _MAY_BE_DATA: Final = re.compile("(?i)notes?|sources?|info(?:rmation)?|index|descriptions?|definitions|legend")
 _NOTES: Final = re.compile(
     rf"{_MAY_BE_DATA.pattern}|read[ _]?me|about|cover(?:[ _](?:sheet|page))?|(?:table of )?contents|meta[ _]?data"
+    "|table of content|toc|(?:data|general|technical|explanatory)[ _]notes?|(?:notes|about) (?:on )?th(?:e|is) data"
     "|instructions|introduction|disclaimer|footnotes|methodology|hinweise|impressum"
 )
 """Matches the names of sheets that explain the data in other sheets."""
@@ -109,7 +110,7 @@ class Sheet:
             others = [other for other in wanted if other != name]
             if others and options.sheet is None:
                 message = f"only the sheet {quote(name)} is read; the workbook also has {listed([*map(quote, others)])}"
-                findings.note(message, "to read a different sheet, " + add_option("sheet", others[0]))
+                findings.note(message, "to read a different sheet, " + add_option("sheet", other or others[0]))
             if other is not None:
                 message = f"the workbook has several sheets with data, such as {quote(name)} and {quote(other)}"
                 hint = "choose one: " + with_option("sheet", name) + " or " + with_option("sheet", other)
@@ -186,11 +187,17 @@ def _choose(sheets: Iterator[CalamineSheet]) -> tuple[CalamineSheet | None, str 
 
 
 def _has_only_notes(sheet: CalamineSheet) -> bool:
-    """Return whether a sheet describes the workbook: its name says so, and it has a few texts but no table."""
-    if sheet.height > SAMPLE_ROWS or not _NOTES.fullmatch(sheet.name.strip()):
+    """Return whether a sheet describes the workbook: its name says so, and it has text but no table."""
+    name = sheet.name.strip()
+    if not _NOTES.fullmatch(name):
         return False
-    rows = [[cell for cell in row if cell != ""] for row in sheet.to_python()]
-    return max(map(len, rows)) == 1 or (sheet.width <= 2 and not _MAY_BE_DATA.fullmatch(sheet.name.strip()))
+    most_cells = max([len(row) - row.count("") for row in sheet.iter_rows()])
+    is_short = sheet.height <= SAMPLE_ROWS
+    if _MAY_BE_DATA.fullmatch(name):
+        return is_short and most_cells == 1
+    # A cover page scatters its text over many columns, whereas the header of a table fills most of them.
+    is_scattered = 2 * most_cells < sheet.width
+    return most_cells == 1 or (is_short and (sheet.width <= 2 or is_scattered))
 
 
 def _is_open_document(path: str) -> bool:

@@ -217,3 +217,37 @@ def test_other_workbook_formats_keep_errors_and_leading_zeros(load: Importer, na
     book = open_document_with_an_error() if name == "a.ods" else old_workbook_with_an_error()
     assert "'#DIV/0!' on line 3 is not a number" in load.fails(book, name=name)
     assert load(book, "WITH (null = '#DIV/0!')", name).values == [{"zip": "02134", "n": 7}, {"zip": "02134", "n": None}]
+
+
+@pytest.mark.parametrize(
+    ("name", "cells"),
+    [
+        ("Table of content", {"F1": "example.org", "A3": 1, "B3": "Orders"}),
+        ("Data Notes", {f"A{line}": "All figures are rounded." for line in range(1, 130)}),
+    ],
+)
+def test_a_cover_page_or_long_notes_are_not_data(load: Importer, name: str, cells: dict[str, str | float]) -> None:
+    book = workbook(**{name: cells, "Orders": {"A1": "n", "A2": 5}})
+    assert load(book, name="a.xlsx").values == [{"n": 5}]
+
+
+@pytest.mark.parametrize(
+    ("name", "cells"),
+    [
+        ("Data Notes", {"A1": "id", "B1": "author", "C1": "note", "A2": 1, "B2": "Ann", "C2": "late"}),
+        ("Notes", {f"A{line}": "Call back." for line in range(1, 130)}),
+    ],
+)
+def test_a_table_is_data_despite_its_name(load: Importer, name: str, cells: dict[str, str | float]) -> None:
+    book = workbook(**{name: cells, "Orders": {"A1": "n", "A2": 5}})
+    assert "several sheets" in load.fails(book, name="a.xlsx")
+
+
+def test_the_hint_for_a_missing_column_names_the_other_sheets(load: Importer) -> None:
+    book = workbook(Welcome={"A1": "Shop", "A2": "2026"}, Readme={"A1": "With VAT"}, Orders={"A1": "n", "A2": 5})
+    load.fails(book, name="a.xlsx")
+    with pytest.raises(kvql.Error, match="column n does not exist") as caught:
+        load.con.execute("SELECT sum(n) FROM 'a.xlsx'")
+    assert "the workbook also has 'Readme', 'Orders'" in caught.value.hint
+    source = caught.value.hint.partition("write ")[2]
+    assert load.con.execute(f"SELECT sum(n) FROM {source}").fetchall() == [(5,)]
