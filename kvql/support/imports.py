@@ -62,6 +62,7 @@ _LEFT_OUT: Final = (
 _NEEDED: Final = (
     "kvql.replica.listeners",
     "kvql.syntax.parsing",
+    "kvql.syntax.usages",
     "kvql.transport.failures",
     "kvql.transport.reconnecting",
     "kvql.transport.silence",

@@ -45,14 +45,14 @@ def count_ours(loaded: set[str]) -> int:
 @pytest.mark.parametrize(
     ("work", "most", "absent"),
     [
-        ("con.get('a')", 232, {"kvql.parser", "kvql_server.sql.expressions", "kvql_server.statements.write"}),
-        ("con.get('b')", 232, {"kvql.parser", "kvql_server.sql.expressions"}),
+        ("con.get('a')", 238, {"kvql.parser", "kvql_server.sql.expressions", "kvql_server.statements.write"}),
+        ("con.get('b')", 238, {"kvql.parser", "kvql_server.sql.expressions"}),
         (
             "con.execute('UPSERT ? ?', ['a', {'n': 1}])",
-            265,
+            272,
             {"kvql.parser.syntax_errors", "kvql_server.sql.expressions"},
         ),
-        ("con.execute('SELECT value WHERE key = ?', ['a'])", 399, {"numpy", "kvql_server.statements.write"}),
+        ("con.execute('SELECT value WHERE key = ?', ['a'])", 406, {"numpy", "kvql_server.statements.write"}),
     ],
 )
 def test_a_program_loads_only_the_code_for_its_statement(
@@ -74,7 +74,7 @@ def test_a_dict_that_is_only_read_loads_no_parser_even_at_its_exit(tmp_path: Pat
     loaded = run(f"{code}; store = kvql.open({str(tmp_path)!r}); store['a']; store.get('b')").split()
     assert "kvql.mapping.store" in loaded
     assert not {"kvql.parser", "kvql.compiler.expressions", "kvql_server.sql.expressions", "asyncio"} & set(loaded)
-    assert count_ours(set(loaded)) <= 251
+    assert count_ours(set(loaded)) <= 257
 
 
 def loaded_by_shell(home: Path, *arguments: str) -> tuple[str, set[str]]:
@@ -100,7 +100,7 @@ def test_the_shell_loads_only_the_code_for_reading_a_key(tmp_path: Path) -> None
     assert output == "key\tvalue\na\t1\n"
     assert not {"asyncio", "grpc", "logging", "prompt_toolkit", "kvql_server.sql.expressions"} & loaded
     assert sys.platform != "linux" or "pathlib" not in loaded
-    assert count_ours(loaded) <= 269
+    assert count_ours(loaded) <= 273
 
 
 @pytest.mark.long
