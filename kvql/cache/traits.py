@@ -147,7 +147,8 @@ class Traits:
         self._add_closure(function)
         defaults = function.__defaults__ or ()
         positions = enumerate(defaults, code.co_argcount - len(defaults))
-        for parameter, default in (*positions, *(function.__kwdefaults__ or {}).items()):
+        parameters: list[tuple[int | str, object]] = [*positions, *(function.__kwdefaults__ or {}).items()]
+        for parameter, default in parameters:
             exact = exact_text(default)
             if exact is None:
                 self._add_value(default)
@@ -212,7 +213,8 @@ class Traits:
             self.data += value.keywords
             self._add_data(value.func)
             self._uses.append((CellType(value.func), value.func, READS))
-            for parameter, argument in (*enumerate(value.args), *value.keywords.items()):
+            arguments: list[tuple[int | str, object]] = [*enumerate(value.args), *value.keywords.items()]
+            for parameter, argument in arguments:
                 self._add_data(argument)
                 self._follow_argument(value.func, parameter, argument)
         elif inspect.isroutine(value):

@@ -93,7 +93,8 @@ def _keeping_type(client: Client, statement: ast.Upsert) -> ast.Upsert:
             f"the new value does not fit the type of key {quote(key)}, which is {what}",
             hint="to change the type, add --json and write the value as JSON, or delete the key first",
         )
-    return changed(statement, pairs=(ast.Pair(pair.key, ast.Literal(new)),))
+    converted: ast.Upsert = changed(statement, pairs=(ast.Pair(pair.key, ast.Literal(new)),))
+    return converted
 
 
 def _converted(given: Any, old: Any) -> Any:
