@@ -7,6 +7,7 @@ SELECT * FROM t WHERE id IN (?, â€¦ 9 times)  SELECT * FROM t WHERE id IN (?, â€
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -24,6 +25,8 @@ _SIGHTS: Final = 3
 """The number of texts of one shape that run as they are. Most shapes never come again."""
 _LIST: Final = re.compile(r"\b(IN\s*\(\?)((?:,\s*\?){4,255})\)", re.IGNORECASE)
 _LIST_SIZES: Final = (16, 64, 128, 256)
+_PADDING_BYTES_MAX: Final = 256
+"""A larger value isn't repeated, because its copies could take the request over the size limit."""
 
 
 class SimilarTexts:
@@ -77,6 +80,8 @@ class SimilarTexts:
             return text, parameters
         size = next(size for size in _LIST_SIZES if size >= length)
         end = before.count("?") + length - 1
+        if sys.getsizeof(parameters[end - 1]) > _PADDING_BYTES_MAX:
+            return text, parameters
         padded = [*parameters[:end], *[parameters[end - 1]] * (size - length), *parameters[end:]]
         return before + ", ?" * (size - 1) + after, padded
 
