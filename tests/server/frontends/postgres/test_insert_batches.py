@@ -44,3 +44,11 @@ def test_a_row_can_only_refer_to_earlier_rows(con):
     with pytest.raises(psycopg.errors.ForeignKeyViolation):
         con.cursor().executemany(insert, [*[(n, n + 1) for n in range(100, 120)], (120, 1)])
     assert con.execute("SELECT count(*) FROM t").fetchone() == (95,)
+
+
+def test_a_rejected_value_of_a_sequence_is_not_hidden_by_a_retry(con):
+    con.execute("CREATE TABLE s (id serial PRIMARY KEY CHECK (id <> 150), name text)")
+    insert = "INSERT INTO s (name) VALUES (%s)"
+    con.cursor().executemany(insert, [("first",)] * 100)
+    with pytest.raises(psycopg.errors.CheckViolation):
+        con.cursor().executemany(insert, [("second",)] * 100)

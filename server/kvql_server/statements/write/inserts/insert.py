@@ -64,6 +64,9 @@ async def _insert(transaction: Transaction, call: Call, source: SourceOf, writte
         await call.note_new_namespace(transaction, namespace)
     if command.separate_rows and command.resolution == "REPLACE" and _replaces_related_rows(record):
         raise _not_together()
+    if command.separate_rows and not call.dialect.has_editions and _takes_sequence_values(command, record):
+        # here a rollback doesn't return them, so a row-by-row retry after a failure would get different values
+        raise _not_together("sequences")
     if transaction.writes.is_load:
         import_bulk_commits.check(transaction, call, namespace, record)
     transaction.will_read(("value", "key.ttl"))
@@ -131,8 +134,14 @@ def _replaces_related_rows(record: Namespace) -> bool:
     return has_unique and bool(record.foreign_keys or record.children)
 
 
-def _not_together() -> errors.Error:
-    return errors.error(errors.INVALID, "these rows must be inserted one at a time because of foreign keys")
+def _takes_sequence_values(command: pb.InsertCommand, record: Namespace) -> bool:
+    """Return whether the statement omits a column whose default comes from a sequence."""
+    given = set(command.columns) or {field.name for field in record.fields[: command.width]}
+    return any(field.sequence and field.name not in given for field in record.fields)
+
+
+def _not_together(reason: str = "foreign keys") -> errors.Error:
+    return errors.error(errors.INVALID, f"these rows must be inserted one at a time because of {reason}")
 
 
 async def _check_separately(
