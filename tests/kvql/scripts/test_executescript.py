@@ -289,7 +289,7 @@ def test_a_pipelined_write_still_warns(con: kvql.Connection) -> None:
 
 @pytest.mark.usefixtures("lenient")
 def test_nothing_runs_after_a_timeout(con: kvql.Connection) -> None:
-    slow = "INSERT INTO main SELECT 's', sum(a * b) FROM generate_series(1, 100000) a, generate_series(1, 100000) b"
+    slow = "INSERT INTO main SELECT 's', sum(a * b) FROM generate_series(1, 30000) a, generate_series(1, 30000) b"
     with pytest.raises(kvql.OperationalError) as caught:
         con.executescript(f"{LONG}COUNT; {slow}; PUT b 1; PUT c 1;", timeout=1)
     assert (caught.value.sqlstate, caught.value.statement, con.get("b")) == ("57014", 1, None)

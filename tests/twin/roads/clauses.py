@@ -24,6 +24,7 @@ CLAUSES = (
     "PUT {new} {n} TTL 2h",
     "PUT {new} {n} COMMENT 'c'",
     "PUT {new} {n}, {other} 2",
+    "PUT {k} {n}, {new} 2 ON CONFLICT DO NOTHING",
     "PUT {new} (1 + {n})",
     "UPSERT {k} {n}",
     "UPSERT {k} {n} TTL 2h",

@@ -175,14 +175,14 @@ async def test_the_next_statement_replaces_the_unnamed_portal(door):
         await client.ask(query("ROLLBACK"))
 
 
-async def test_a_portal_takes_its_snapshot_when_it_is_first_executed(door):
+async def test_a_portal_takes_its_snapshot_when_it_is_bound(door):
     client = await door.log_in()
     await client.ask(query("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2), (3)"))
     await client.ask(query("BEGIN; DECLARE declared CURSOR FOR SELECT * FROM t"))
     opened = parse("SELECT * FROM t"), bind(portal="bound"), bind(portal="started"), execute("started", 1)
     assert await client.ask(*opened, SYNC) == "1 2 2 D s Z"
     await client.ask(query("DELETE FROM t"))
-    assert await client.ask(execute("bound"), SYNC) == "C Z"
+    assert await client.ask(execute("bound"), SYNC) == "D D D C Z"
     assert await client.ask(execute("started"), SYNC) == "D D C Z"
     assert await client.ask(query("FETCH ALL FROM declared")) == "T D D D C Z"
 

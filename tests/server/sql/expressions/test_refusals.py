@@ -207,8 +207,9 @@ def test_an_indexed_field_always_exists(con: kvql.Connection) -> None:
     ],
 )
 def test_a_stored_definition_is_never_refused(con: kvql.Connection, condition: str) -> None:
-    con.execute(f"CREATE VIEW v AS SELECT id, j FROM t WHERE {condition}")
-    con.execute(f"CREATE MATERIALIZED VIEW m AS SELECT id FROM t WHERE {condition}")
+    rules = "kvql_0_10" if condition.startswith("code") else "kvql"  # a new view can't have this comparison
+    con.executescript(f"PRAGMA rules = {rules}; CREATE VIEW v AS SELECT id, j FROM t WHERE {condition}")
+    con.executescript(f"PRAGMA rules = {rules}; CREATE MATERIALIZED VIEW m AS SELECT id FROM t WHERE {condition}")
     con.execute("REFRESH MATERIALIZED VIEW m")
     con.execute(f"CREATE INDEX ON t (code) WHERE {condition}")
     con.execute(f"ALTER TABLE t ADD CHECK ({condition} OR id = 1)")
@@ -218,7 +219,8 @@ def test_a_stored_definition_is_never_refused(con: kvql.Connection, condition: s
 
 
 def test_a_check_option_is_never_refused(con: kvql.Connection) -> None:
-    con.execute("CREATE VIEW v AS SELECT id, code FROM t WHERE code = 1 OR id > 2 WITH CHECK OPTION")
+    view = "CREATE VIEW v AS SELECT id, code FROM t WHERE code = 1 OR id > 2 WITH CHECK OPTION"
+    con.executescript(f"PRAGMA rules = kvql_0_10; {view}")
     assert outcome(con, "INSERT INTO v VALUES (3, '1') RETURNING id") == [3]
 
 
