@@ -19,6 +19,7 @@ from kvql.result import Notice, Result
 from kvql.span import Position
 from kvql.support.visible import safe_data
 from kvql.values import Json
+from kvql.values.json_text import is_json_null
 from kvql_shell.display.file_notices import FileNotices
 from kvql_shell.render import PEOPLE, Format, Row, Style, terminal_text, write_rows
 from kvql_shell.render.messages import changes, footer, message
@@ -114,6 +115,9 @@ class Output:
             from kvql.files.json_columns import as_cells
 
             rows = as_cells(declared, rows)
+        elif "jsonb" in declared or "json" in declared:
+            # an embedded store passes JSON's null on, while a server sends NULL
+            rows = (tuple(None if is_json_null(value) else value for value in row) for row in rows)
         return as_texts(declared, rows)
 
     def refusal(self, statement: ast.Statement) -> Error | None:
