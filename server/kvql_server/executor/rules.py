@@ -67,8 +67,8 @@ class Submission(Struct):
     def request(self) -> pb.Request:
         """The statement's clauses without their values, as in ``request.delete_rows.HasField("where")``.
 
-        Keys and constants are blank, and any LIMIT, OFFSET or TTL is 1. The COMMENT is missing too. Subqueries are in
-        ``request.queries``. A client may merge many writes or GETs into one request.
+        Keys and constants are blank, and any LIMIT, OFFSET or TTL is 1. The COMMENT is missing too. For a rule about
+        queries, use ``queries_in``. A client may merge many writes or GETs into one request.
         """
         if self._without_values is None:
             self._without_values = on_demand.plan_cache.without_values(self._request, self._call.namespace_in_use)
@@ -83,6 +83,25 @@ class Submission(Struct):
         if self._is_for_reuse:
             raise DependsOnExecution
         return self._call if self._request is self._call.request else self._call.part(self._request)
+
+
+def queries_in(request: pb.Request) -> list[pb.SelectCommand]:
+    """Return every query in a request, including subqueries and the query of INSERT, CREATE TABLE AS or CREATE VIEW.
+
+    Pass ``statement.request``, or ``statement.execution().request`` to get the values too. A statement that reads a
+    view doesn't contain the view's query, so the rules see that query only when the view is created.
+    """
+    found = list(request.queries)
+    name = request.WhichOneof("command")
+    if name is None:
+        return found
+    command = getattr(request, name)
+    if isinstance(command, pb.SelectCommand):
+        return [command, *found]
+    for field, value in command.ListFields():
+        if field.message_type is pb.SelectCommand.DESCRIPTOR:
+            found += value if field.is_repeated else [value]
+    return found
 
 
 Rule: TypeAlias = Callable[[Submission], None]

@@ -439,6 +439,23 @@ def test_a_rule_sees_no_values_unless_it_asks_for_them(start, refuse):
 
 
 @one_of_each_port
+def test_a_rule_finds_every_query_of_a_statement(start, refuse):
+    def skips_far(statement):
+        if not any(query.offset for query in rules.queries_in(statement.request)):
+            return False
+        return any(query.offset > 100 for query in rules.queries_in(statement.execution().request))
+
+    refuse(skips_far)
+    store, client = start()
+    store.configure(savepoints_max=REFUSING)
+    query = "SELECT id, v FROM t LIMIT 1 OFFSET 500"
+    for head in ("", "INSERT INTO t ", "CREATE TABLE u AS ", "CREATE VIEW u AS ", "CREATE MATERIALIZED VIEW u AS "):
+        assert is_denied(client.execute, head + query), head
+    assert is_denied(client.execute, f"DELETE FROM t WHERE id IN (SELECT id FROM ({query}) AS s)")
+    client.execute("SELECT id FROM t LIMIT 1 OFFSET 5")
+
+
+@one_of_each_port
 def test_a_rule_applies_inside_with_and_to_dry_run_but_not_to_explain(start, refuse):
     refuse(lambda statement: statement.command == "update_rows" and not statement.request.update_rows.HasField("where"))
     store, client = start()
