@@ -22,7 +22,6 @@ from functools import cache
 import pytest
 
 from tests import changed, recorded
-from tests.checkout import ROOT
 from tests.timing import is_marked
 
 QUICK_CASE_S = 0.05
@@ -91,7 +90,6 @@ TESTS_OF_TESTS = {
     "tests/postgres/test_postgres.py::test_a_planted_difference_is_noticed": ("tests/postgres/",),
 }
 """The costly tests that plant a fault to see whether other tests find it, and the paths of their subjects."""
-PROOFS = ROOT / "docs/internals/proofs.md"
 _TEST_NAME = re.compile(r"^ *(?:async def |def |class )?([Tt]est\w*)(?:[(:]| =)", re.MULTILINE)
 
 
@@ -126,10 +124,14 @@ def turns_of(mean_s, cases):
     return max(for_budget, TURNS if mean_s > SLOW_CASE_S else 1)
 
 
-def guarantees():
-    """Return the names of the tests of each guarantee."""
-    rows = [line for line in PROOFS.read_text(encoding="utf-8").splitlines() if line.startswith("|")]
-    return [names for row in rows if (names := re.findall(r"`(tests/[\w/]+\.py::[\w:]+)`", row))]
+def _cases_by_guarantee(items):
+    """Return the cases that prove each guarantee, according to their ``guarantee`` markers."""
+    cases = defaultdict(list)
+    for item in items:
+        for marker in item.iter_markers("guarantee"):
+            for name in marker.args:
+                cases[name].append(item)
+    return cases
 
 
 def has_new_tests(source, tests):
@@ -240,14 +242,10 @@ class Selection:
 
     def _for_guarantees(self, items, chosen, rotation):
         """Return a case of the cheapest test of each guarantee that has none among the ``chosen`` ones."""
-        by_name = _group(items, lambda item: _key(item).test)
-        for item in items:
-            if parent := item.getparent(pytest.Class):  # a guarantee may name a whole class
-                by_name[parent.nodeid].append(item)
         added = set()
-        for names in guarantees():
-            tests = [by_name[name] for name in names if by_name[name]]
-            if tests and not any(item in chosen or item in added for cases in tests for item in cases):
-                cheapest = _shuffled(min(tests, key=lambda cases: self._mean_s(_key(cases[0]))))
+        for cases in _cases_by_guarantee(items).values():
+            if chosen.isdisjoint(cases) and added.isdisjoint(cases):
+                tests = _group(cases, _key)
+                cheapest = _shuffled(tests[min(tests, key=self._mean_s)])
                 added.add(cheapest[rotation % len(cheapest)])
         return added

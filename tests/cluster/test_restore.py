@@ -21,6 +21,7 @@ def run(server, statement):
         return connection.execute(statement).fetchall()
 
 
+@pytest.mark.guarantee("etcd")
 def test_the_leader_ends_and_the_standby_goes_on_with_the_snapshot(tmp_path, request):
     etcd = EtcdCluster(tmp_path)
     request.addfinalizer(etcd.stop)

@@ -13,6 +13,7 @@ from tests.cluster import members, network
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.guarantee("etcd")
 @pytest.mark.timeout(400)
 def test_a_cluster_under_faults() -> None:
     command = [sys.executable, "-m", "tools.soak", "--only", "cluster", "--seconds", "1", "--turn-seed"]

@@ -85,6 +85,7 @@ def test_a_killed_leader_loses_nothing(pair: Pair) -> None:
         connection.execute("PUT new 1")
 
 
+@pytest.mark.guarantee("etcd")
 @pytest.mark.parametrize("how", ["SIGKILL", "SIGTERM"])
 async def test_no_statement_fails_and_none_is_carried_out_twice(pair: Pair, how: str) -> None:
     """Count in many tasks at once, while the leader ends and the other server takes over."""
@@ -145,6 +146,7 @@ def test_bulk_writes_go_on_after_a_takeover(pair: Pair, tmp_path: Path) -> None:
         assert not twice
 
 
+@pytest.mark.guarantee("etcd")
 def test_a_leader_that_hung_answers_nothing_and_ends(pair: Pair) -> None:
     process = pair.leader.process
     assert process is not None

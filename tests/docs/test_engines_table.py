@@ -65,6 +65,7 @@ class Refused(Exception):
     """A tool or the Redis port has refused a command."""
 
 
+@pytest.mark.guarantee("mongodb")
 @pytest.mark.parametrize(("engine", "feature"), CELLS)
 def test_a_cell(stores, engine, feature, tmp_path):
     address, servers = stores(engine)
@@ -348,6 +349,7 @@ class Workers:
         return bool(jobs)
 
 
+@pytest.mark.guarantee("mongodb")
 @pytest.mark.timeout(400)
 def test_workers_share_jobs_while_a_server_is_killed(stores):
     """A third server hangs meanwhile, so that one wait covers the end of both leases."""

@@ -117,6 +117,7 @@ def test_in_memory_and_by_the_command(path: Path, engine: str, tmp_path: Path) -
     )
 
 
+@pytest.mark.guarantee("serializability")
 @pytest.mark.parametrize("engine", ENGINES)
 @pytest.mark.parametrize("path", SESSIONS, ids=name)
 def test_sessions_in_process(path: Path, engine: str, target: str) -> None:
@@ -171,6 +172,7 @@ def test_on_a_server(path: Path, server_of: Callable[[str], Server], request: py
     _check(script, harness.through_api(script, lambda name: _session(server, script, name)), request)
 
 
+@pytest.mark.guarantee("serializability")
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("path", "engine"), [*product(REMOTE, ENGINES), *in_etcd(REMOTE), *in_mongodb(REMOTE)], ids=name

@@ -74,6 +74,7 @@ for target in ("store", URL):
 """
 
 
+@pytest.mark.guarantee("shared-folders")
 def test_each_first_use(deployment: Deployment) -> None:
     deployment.run(HEAD + FIRST_USES)
 
@@ -95,6 +96,7 @@ in_child(count)
 """
 
 
+@pytest.mark.guarantee("shared-folders")
 @pytest.mark.parametrize("way", ["by page", "by process id"])
 def test_locks_of_threads_that_no_longer_exist(way: str, deployment: Deployment) -> None:
     deployment.run(HEAD + "sys.setswitchinterval(100)  # no thread may ask for the GIL\n" + HELD_LOCKS, way)
@@ -117,6 +119,7 @@ os._exit(0)
 """
 
 
+@pytest.mark.guarantee("shared-folders")
 def test_a_replica_that_was_half_changed_is_loaded_again(deployment: Deployment) -> None:
     deployment.run(HEAD + TORN_REPLICA)
 

@@ -61,6 +61,7 @@ assert kvql.open(service.URL, replica=True)["woken"] == 1
 """
 
 
+@pytest.mark.guarantee("shared-folders")
 @pytest.mark.parametrize("order", ["patched first", "opened first"])
 def test_waits_timeouts_and_failures(order: str, deployment: Deployment) -> None:
     need("gevent")

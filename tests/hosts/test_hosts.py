@@ -67,6 +67,7 @@ def have_followed(deployment: Deployment, count: int) -> set[int]:
     return deployment.followers("old")
 
 
+@pytest.mark.guarantee("shared-folders")
 @pytest.mark.parametrize("name", WEB_SERVERS)
 def test_web_servers(name: str, deployment: Deployment) -> None:
     with serving(deployment, WEB_SERVERS[name]) as visit_all:
@@ -84,6 +85,7 @@ uwsgi.post_fork_hook = lambda: open(f"hook in {os.getpid()}", "w").close()
 """
 
 
+@pytest.mark.guarantee("shared-folders")
 def test_idle_and_new_workers_of_uwsgi(deployment: Deployment) -> None:
     with (deployment.folder / "service.py").open("a") as file:
         file.write(MORE_FOR_UWSGI)
@@ -122,6 +124,7 @@ def send(**details):
 """
 
 
+@pytest.mark.guarantee("shared-folders")
 def test_celery(deployment: Deployment) -> None:
     def results(names: list[str]) -> list[Any]:
         paths = [deployment.folder / f"{name}.json" for name in names]
@@ -148,6 +151,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.guarantee("shared-folders")
 @pytest.mark.parametrize("method", ["fork", "spawn", "forkserver"])
 def test_multiprocessing(method: str, deployment: Deployment) -> None:
     deployment.run(POOL, method, *NAMES)
@@ -165,6 +169,7 @@ with run_kernel(startup_timeout=600) as kernel:
 """
 
 
+@pytest.mark.guarantee("shared-folders")
 def test_jupyter(deployment: Deployment) -> None:
     need("ipykernel")
     deployment.run(

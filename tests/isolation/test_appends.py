@@ -35,6 +35,7 @@ def shown(anomalies: list[Any]) -> str:
     return "\n".join(f"{a.name}: {a.text}" for a in anomalies[:10])
 
 
+@pytest.mark.guarantee("serializability")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", enough([SEED], soak=[SEED, SEED + 1]))
 @pytest.mark.parametrize("engine", ENGINES)
@@ -64,6 +65,7 @@ def test_interleaved_transactions_that_read_by_an_index(engine: str, tmp_path: P
     assert committed > 400 * SCALE and history.conflicts > 20 * SCALE, "it was not worth its name"
 
 
+@pytest.mark.guarantee("serializability", "mongodb")
 @pytest.mark.long
 @pytest.mark.parametrize("engine", [*enough(["hashtable"], soak=ENGINES), "etcd", "mongodb"])
 def test_concurrent_clients_over_tls(engine: str, server_of: Callable[[str], Server]) -> None:
@@ -91,6 +93,7 @@ def test_concurrent_clients_over_tls(engine: str, server_of: Callable[[str], Ser
     assert sum(t.outcome == "committed" for t in history.transactions) > 80 * scale
 
 
+@pytest.mark.guarantee("serializability")
 @pytest.mark.long
 async def test_transactions_through_the_gate(monkeypatch: pytest.MonkeyPatch) -> None:
     """The server runs in this process, which shows that these clients take the fast path inside their transactions."""
@@ -111,6 +114,7 @@ async def test_transactions_through_the_gate(monkeypatch: pytest.MonkeyPatch) ->
     assert kept.count(True) > 50 and False in kept
 
 
+@pytest.mark.guarantee("serializability", "etcd")
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ["hashtable", "etcd"])
 def test_across_kills(engine: str, tmp_path: Path) -> None:

@@ -22,6 +22,7 @@ from tests.servers import Server
 SEED = 417
 
 
+@pytest.mark.guarantee("serializability", "etcd")
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("engine", "keeps_port"), [*((each, True) for each in ["hashtable", "etcd"]), ("hashtable", False)]
@@ -40,6 +41,7 @@ def test_across_kills(engine: str, keeps_port: bool, tmp_path: Path, monkeypatch
     assert clients.count > 500
 
 
+@pytest.mark.guarantee("serializability", "mongodb")
 @pytest.mark.long
 @pytest.mark.parametrize("engine", [*enough(["hashtable"], soak=ENGINES), "etcd", "mongodb"])
 def test_concurrent_clients(engine: str, server_of: Callable[[str], Server]) -> None:

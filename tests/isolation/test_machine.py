@@ -370,7 +370,7 @@ class WholeServer(RuleBasedStateMachine):
         )
 
 
-TestWholeServer = pytest.mark.long(WholeServer.TestCase)
+TestWholeServer = pytest.mark.guarantee("serializability")(pytest.mark.long(WholeServer.TestCase))
 TestWholeServer.settings = settings(
     max_examples=enough(10, soak=100), stateful_step_count=30, deadline=None, suppress_health_check=list(HealthCheck)
 )

@@ -56,6 +56,7 @@ def steps(con: kvql.Connection, seed: int, count: int, seen: Counter[str]) -> It
             assert con.execute(BROKEN).fetchall() == [(0, 0, 0)]
 
 
+@pytest.mark.guarantee("constraints")
 @pytest.mark.long
 def test_guards_alone_keep_the_data_right(tmp_path, monkeypatch):
     monkeypatch.setattr(WriteTurn, "is_free", lambda *_, **__: True)

@@ -38,6 +38,7 @@ def test_faults_of_a_ring(following: dict[str, str], wrong: str | None) -> None:
     assert found is None if wrong is None else found is not None and wrong in found
 
 
+@pytest.mark.guarantee("serializability", "etcd")
 @pytest.mark.long
 @pytest.mark.parametrize("engine", enough(["hashtable"], soak=["hashtable", "etcd"]))
 def test_across_kills(engine: str, tmp_path: Path) -> None:
@@ -64,6 +65,7 @@ def test_across_kills(engine: str, tmp_path: Path) -> None:
             assert ring.look(connection, rng, SIZE) is None
 
 
+@pytest.mark.guarantee("serializability")
 @pytest.mark.long
 @pytest.mark.parametrize("engine", enough(["hashtable"], soak=[*ENGINES, "etcd"]))
 def test_concurrent_transactions(engine: str, server_of: Callable[[str], Server]) -> None:

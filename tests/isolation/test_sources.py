@@ -7,6 +7,7 @@ import pytest
 from tests.server.nested_sources import EXTRA, STATEMENTS, filled, outcome
 
 
+@pytest.mark.guarantee("serializability")
 @pytest.mark.parametrize("statement", STATEMENTS)
 def test_a_source_reads_the_snapshot_and_is_guarded(statement: str) -> None:
     store = filled()

@@ -54,6 +54,7 @@ async def put(store, key):
     store[key] = 1
 
 
+@pytest.mark.guarantee("rollback")
 @pytest.mark.parametrize("retries", [0, 3])
 async def test_another_task_commits_separately(store, never_waits, retries):
     async with other_task(store, retries=retries):
@@ -216,6 +217,7 @@ def test_a_block_refuses_writes_from_an_older_loop_that_it_runs(store):
     assert not store
 
 
+@pytest.mark.guarantee("rollback")
 @pytest.mark.long
 async def test_on_a_server(server):
     with kvql.open(f"kvql://admin@localhost:{server.port}", password=PASSWORD, ca=server.ca, namespace="shop") as store:

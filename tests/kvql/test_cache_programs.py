@@ -107,6 +107,7 @@ def cache_on(server, user=ADMIN, **options):
     return kvql.Cache(f"kvql://{user}@localhost:{server.port}", password=PASSWORD, ca=str(server.ca), **options)
 
 
+@pytest.mark.guarantee("caches")
 def test_four_programs_churn_a_cache_while_they_are_killed(tmp_path, start):
     confirmed = []
     with kvql.Cache(tmp_path / "store", max_bytes=50 * 8204) as cache:
@@ -135,6 +136,7 @@ def test_a_write_does_not_reach_the_log_before_its_eviction(tmp_path, start):
         assert list(cache) == ["old"]
 
 
+@pytest.mark.guarantee("caches")
 def test_one_program_takes_over_from_a_killed_one(start):
     first = start(MEMOIZED, "hangs")
     assert [first.stdout.readline() for _ in range(2)] == ["calling\n", "computing\n"]

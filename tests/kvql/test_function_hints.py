@@ -89,6 +89,7 @@ def test_the_hint_of_the_server_has_the_same_result(con, duck, call):
     check(con, duck, call, hint_for(call.partition("(")[0], ()))
 
 
+@pytest.mark.guarantee("hints")
 @pytest.mark.parametrize("call", CALLS + TRANSLATED)
 def test_the_hint_of_the_client_has_the_same_result(con, duck, call):
     with pytest.raises(kvql.Error) as caught:

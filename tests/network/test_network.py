@@ -21,6 +21,7 @@ def test_the_manual_prints_the_table():
     assert f"\n\n{table.markdown()}\n" in page, "paste the output of: python -m tests.network.table"
 
 
+@pytest.mark.guarantee("rollback")
 @pytest.mark.long
 @pytest.mark.timeout(2 * run.SCENE_S)
 def test_a_sample_on_separate_hosts():
@@ -29,6 +30,7 @@ def test_a_sample_on_separate_hosts():
     assert run.failed_scenes(sample, "--short") == []
 
 
+@pytest.mark.guarantee("retries")
 @pytest.mark.long
 @pytest.mark.timeout(2 * run.SCENE_S)
 def test_a_slow_link_and_a_short_outage_end_no_connection():
@@ -36,6 +38,7 @@ def test_a_slow_link_and_a_short_outage_end_no_connection():
     assert run.failed_scenes(list(DISTURBANCES)) == []
 
 
+@pytest.mark.guarantee("stale-reads")
 @pytest.mark.long
 @pytest.mark.timeout(2 * run.SCENE_S)
 def test_no_read_is_older_than_max_read_lag():

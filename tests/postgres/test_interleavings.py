@@ -119,6 +119,7 @@ def play(theirs: Players, ours: Players, seed: int, names: str) -> Counter[str]:
     return seen
 
 
+@pytest.mark.guarantee("locks")
 def test_rows_errors_and_waits_are_the_same(both):
     seen = sum([play(*both, seed, "abc" if seed % 2 else "ab") for seed in SEEDS], Counter())
     assert seen[WAITS] > len(SEEDS) // 2

@@ -93,6 +93,7 @@ def check_exports(folder, version):
                 assert rows(target, query) == rows(source, query), extension
 
 
+@pytest.mark.guarantee("upgrades")
 def test_the_store_its_backups_and_its_exports(version, tmp_path):
     tree = tree_of(COMMITS[version])
     output = run([sys.executable, PROGRAMS / "stored_data.py", version], tmp_path, tree)

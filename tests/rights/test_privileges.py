@@ -169,6 +169,7 @@ async def wrong_answers(world: World, given: Given, state: str, answers: Answers
     return wrong
 
 
+@pytest.mark.guarantee("privileges")
 @pytest.mark.long
 @pytest.mark.parametrize("given", GIVEN)
 async def test_rights(given: str, answers: Answers) -> None:

@@ -260,6 +260,7 @@ def test_tokens_expire(shared: Server) -> None:
     by_hand.channel.close()
 
 
+@pytest.mark.guarantee("durability")
 @pytest.mark.long
 def test_a_crash_loses_no_confirmed_write(server: Server) -> None:
     """A confirmed write is on the disk before the next checkpoint."""

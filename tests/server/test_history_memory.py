@@ -11,6 +11,7 @@ def history_bytes(connection):
     return next(row[-1] for row in connection.execute("SHOW STATUS") if row[0] == "history_bytes")
 
 
+@pytest.mark.guarantee("retention")
 @pytest.mark.long
 def test_history_leaves_the_memory_and_stays_readable(tmp_path):
     server = Server(tmp_path, prefix=("env", f"KVQL_SERVER_HISTORY_MEMORY_BYTES={LIMIT}")).start()

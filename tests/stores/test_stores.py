@@ -82,6 +82,7 @@ def test_users_log_in(made: Path, tmp_path: Path) -> None:
         assert content(connection) == json.loads((made / "expected.json").read_text(encoding="utf-8"))
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.long
 def test_commits_without_facts_are_undone_and_erased(tmp_path: Path) -> None:
     folder = shutil.copytree(HERE / "without-facts" / "store", tmp_path / "store")

@@ -63,6 +63,7 @@ def other_process(folder, folder_format=formats.FOLDER):
     assert process.returncode == 0
 
 
+@pytest.mark.guarantee("upgrades")
 @pytest.mark.parametrize("sync", ["always", "interval", "checkpoint"])
 def test_only_a_commit_changes_the_folder(folder, sync, caplog):
     before = files_of(folder)
@@ -177,6 +178,7 @@ def test_processes_of_this_release_never_block_the_upgrade(folder):
         assert con.execute("SELECT count(*) FROM people").fetchall() == [(4,)]
 
 
+@pytest.mark.guarantee("upgrades")
 @pytest.mark.parametrize("write", ["UPDATE people SET age = 1", "CREATE TABLE t (a int)", "VACUUM"])
 def test_writes_are_refused_while_an_older_release_has_the_folder_open(folder, write):
     with kvql.connect(folder, autocommit=True) as con:

@@ -61,10 +61,6 @@ def test_times_survive_their_file(tmp_path):
     assert recorded.read(tmp_path / "times.txt") == times
 
 
-def test_the_guarantees_are_found():
-    assert len(selection.guarantees()) > 100
-
-
 def test_the_listed_tests_and_subjects_exist():
     for test in [*selection.GOLDEN_EXTRAS, *selection.TESTS_OF_TESTS]:
         file, name = test.split("::")
@@ -106,7 +102,6 @@ from tests import recorded, selection
 
 times = recorded.read(pathlib.Path(__file__).with_name("times.txt"))
 recorded.read = lambda: times
-selection.guarantees = lambda: [["tests/test_slow.py::test_slow_proof", "tests/test_slow.py::test_proof"]]
 """
 TIMES = """\
 tests/test_cheap.py
@@ -120,7 +115,9 @@ tests/stores/test_old.py
 """
 FILES = {
     "test_cheap.py": "@cases(30)\ndef test_many(n): ...\ndef test_new(): ...",
-    "test_slow.py": "@cases(9)\ndef test_slow(n): ...\ndef test_proof(): ...\ndef test_slow_proof(): ...",
+    "test_slow.py": (
+        "@cases(9)\ndef test_slow(n): ...\n@proof\ndef test_proof(): ...\n@proof\ndef test_slow_proof(): ..."
+    ),
     "stores/test_old.py": "@pytest.mark.long\n@cases(3)\ndef test_opens(n): ...",
 }
 IMPORTS = """
@@ -128,6 +125,7 @@ import pathlib, pytest
 
 pathlib.Path(__file__).with_suffix(".imported").touch()
 cases = lambda count: pytest.mark.parametrize("n", range(count))
+proof = pytest.mark.guarantee("durability")
 """
 
 
@@ -165,6 +163,37 @@ def test_every_case_is_quick_or_in_one_of_three_turns(tmp_path):
     (tmp_path / "tests/stores/test_old.py").write_text(IMPORTS + FILES["stores/test_old.py"].replace("(3)", "(4)"))
     cases = collected("-m", "not long")
     assert (count(cases, "test_many["), count(cases, "test_slow["), count(cases, "test_opens[")) == (20, 10, 0)
+
+
+WITH_GUARANTEES = """
+pytestmark = [pytest.mark.long, pytest.mark.guarantee("durability")]
+
+def test_slowest(): ...
+
+@pytest.mark.guarantee("undo", "locks")
+class TestBoth:
+    def test_slower(self): ...
+
+@pytest.mark.guarantee("undo")
+def test_cheapest(): ...
+"""
+TIMES_OF_GUARANTEES = """\
+test_marked.py
+ test_slowest 50 1 long
+ TestBoth::test_slower 20 1 long
+ test_cheapest 5 1 long
+"""
+
+
+@pytest.mark.long
+def test_each_guarantee_gets_its_cheapest_test_unless_another_has_its_turn(tmp_path):
+    (tmp_path / "conftest.py").write_text(CONFTEST + "selection.Selection._in_turn = lambda *_: set()")
+    (tmp_path / "times.txt").write_text(TIMES_OF_GUARANTEES)
+    (tmp_path / "test_marked.py").write_text(IMPORTS + WITH_GUARANTEES)
+    assert collect(tmp_path, "--rotation=0") == {"test_cheapest", "TestBoth::test_slower"}
+
+    (tmp_path / "conftest.py").write_text(CONFTEST + "selection.Selection._in_turn = lambda _, items, n: {items[1]}")
+    assert collect(tmp_path, "--rotation=0") == {"TestBoth::test_slower"}
 
 
 WITH_CUTS = """

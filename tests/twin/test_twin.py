@@ -84,11 +84,13 @@ def crossing_scenes(words):
     return [turn * len(types) + types.index(type) for turn in range(3) for type in chosen]
 
 
+@pytest.mark.guarantee("constraints")
 def test_kvql_refuses_the_writes_that_postgresql_refuses(postgres, ports, words):
     scripts = [*faults_of_writes(postgres, ports, words, SCENES_OF_WRITES)]
     assert not scripts, "\n\n".join(scripts)
 
 
+@pytest.mark.guarantee("consistent-results")
 def test_the_laws_hold_across_the_ports(ports):
     words = vocabulary.load()
     counts = Counter()
@@ -98,6 +100,7 @@ def test_the_laws_hold_across_the_ports(ports):
         assert counts[f"{law.__name__}: held"] > trials * len(crossing_scenes(words)) / 2, counts
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.parametrize("fault", planted.FAULTS, ids=lambda fault: fault.name)
 def test_a_planted_fault_is_found(postgres, ports, words, monkeypatch, fault):
     """The two tests above find nothing in the same scenes."""

@@ -42,6 +42,7 @@ def test_a_sample_of_the_golden_scripts(tmp_path: Path) -> None:
     assert re.search(r"^(\d\d+) of \1 scripts passed on win32$", output, re.M)
 
 
+@pytest.mark.guarantee("shared-folders")
 def test_killed_writers_lose_nothing_and_linux_opens_the_store(tmp_path: Path) -> None:
     confirmed = set(run(tmp_path, PROGRAMS, "killed_writers").split())
     assert len(confirmed) >= 96

@@ -106,6 +106,7 @@ def test_a_deleted_folder_is_an_empty_cache(tmp_path, backend):
     wait_until(lambda: backend.set("new", 2) or backend.get_many(["old", "new"]) == {"new": 2})
 
 
+@pytest.mark.guarantee("caches")
 @pytest.mark.parametrize(
     ("value", "error"), [(bytes(2 << 20), kvql.Error), ((n for n in ()), TypeError)], ids=["large", "unpicklable"]
 )
@@ -121,6 +122,7 @@ def test_a_failed_set_removes_the_old_value(backend, value, error):
     assert backend.get_many(["before", "page", "after", "other"]) == {"before": "new", "other": "old"}
 
 
+@pytest.mark.guarantee("caches")
 @pytest.mark.long
 def test_a_value_that_was_replaced_during_an_outage_does_not_return(server, monkeypatch):
     monkeypatch.setattr("kvql.transport.repeats.RETURN_S", 0.1)
@@ -145,6 +147,7 @@ def test_a_value_that_was_replaced_during_an_outage_does_not_return(server, monk
     assert found == {"d": "old"}
 
 
+@pytest.mark.guarantee("caches")
 @pytest.mark.parametrize("client_ahead_s", [-3600, 0, 3600])
 def test_a_delayed_deletion_spares_newer_values(tmp_path, backend, monkeypatch, client_ahead_s):
     def lose_connection(*_):
@@ -198,6 +201,7 @@ def test_batches_have_no_limit_on_their_keys(backend):
     assert not backend.get_many(values, version=3)
 
 
+@pytest.mark.guarantee("caches")
 @pytest.mark.long
 def test_a_damaged_cache_is_empty_and_stores_nothing(tmp_path, backend, monkeypatch):
     monkeypatch.setattr("kvql.cache.namespace.PAUSE_S", 0)

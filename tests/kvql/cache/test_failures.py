@@ -50,6 +50,7 @@ def drop(cache):
         con.execute("DROP NAMESPACE cache")
 
 
+@pytest.mark.guarantee("caches")
 @pytest.mark.parametrize("lose", [drop, lambda cache: shutil.rmtree(cache._pool._target)], ids=["dropped", "deleted"])
 def test_a_lost_cache_returns_with_its_limit(tmp_path, memoized, lose):
     kvql.Cache(tmp_path / "cache", 10_000).close()
@@ -120,6 +121,7 @@ def test_a_damaged_layer_is_a_miss_and_stays(tmp_path):
     assert layer.read_bytes() == damaged
 
 
+@pytest.mark.guarantee("caches")
 @pytest.mark.long
 @pytest.mark.parametrize("pattern", ["MANIFEST", "layer-*", "log-*"])
 def test_a_cache_that_has_lost_a_file_opens_and_changes_nothing(tmp_path, memoized, monkeypatch, pattern):

@@ -103,6 +103,7 @@ def describe(session=1, user=1, page=1, *more, size=20):
     return repr((session, user, page, more, size))
 
 
+@pytest.mark.guarantee("python-objects")
 @pytest.mark.parametrize("seed", range(enough(1, soak=40)))
 def test_different_calls_never_share_a_pair(cache, seed):
     dice = random.Random(seed)

@@ -64,6 +64,7 @@ def normal(rows):
     )
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.parametrize("seed", range(enough(4, soak=100)))
 def test_a_result_matches_or_has_a_notice(seed, tmp_path, monkeypatch):
     rng = random.Random(seed)

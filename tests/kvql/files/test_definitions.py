@@ -65,6 +65,7 @@ def test_an_export_names_the_options_that_it_leaves_out(load):
     assert "public" not in (load.folder / "a.kvql").read_text()
 
 
+@pytest.mark.guarantee("imports-and-exports")
 @pytest.mark.parametrize(
     "statement",
     [
@@ -94,6 +95,7 @@ def test_a_file_cannot_run_other_statements(load, statement):
     assert [row[0] for row in load.con.execute("SHOW TABLES")] == ["other"]
 
 
+@pytest.mark.guarantee("imports-and-exports")
 @pytest.mark.parametrize(
     "statements",
     [

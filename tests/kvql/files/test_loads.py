@@ -83,6 +83,7 @@ def sound(folder):
     return not examine(os_files.OsReader(), str(folder)).findings
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.parametrize(
     ("schema", "clauses", "changed", "has_loads"),
     [
@@ -171,6 +172,7 @@ with kvql.connect(sys.argv[1]) as con:
 """
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.parametrize("is_noticed_late", [False, True])
 @pytest.mark.parametrize("is_process", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_an_import_makes_no_other_transaction_fail(tmp_path, monkeypatch, commits, is_process, is_noticed_late):
@@ -300,6 +302,7 @@ def run_with_fault(folder, monkeypatch, number, fault):
     return next(numbers) > number
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.long
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_a_kill_or_a_full_disk_leaves_whole_statements(tmp_path, monkeypatch, commits, is_killed):
@@ -425,6 +428,7 @@ def test_a_server_in_memory_keeps_its_small_commits(remote):
         assert commits_of_import(con, "KEY id") == ROWS // 10
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.parametrize("first", ["SELECT * FROM t WHERE id = 0", "UPDATE t SET n = 1 WHERE id = 0"])
 def test_a_server_makes_small_commits_while_a_transaction_is_open(remote, first):
     with remote(autocommit=True) as con, remote() as other:

@@ -59,6 +59,7 @@ def _both_ways(client: Client, name: str) -> list[str]:  # noqa: F811 - a fixtur
     return [notice for notice in notices if CHANGES in notice]
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.parametrize("form", ["csv", pytest.param("tsv", marks=pytest.mark.long)])
 def test_random_awkward_values(client: Client, shortcuts: list[bool], form: str) -> None:  # noqa: F811 - a fixture
     rng = random.Random(form)

@@ -53,6 +53,7 @@ def _outcome(load: Importer, content: str) -> tuple[Any, ...]:
     return imported, commits, (load.folder / "a.csv.rejected.jsonl").read_text(), load.asked("a.csv", SKIP)
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_the_outcome_is_the_same(load: Importer, parsed: list[str], monkeypatch: pytest.MonkeyPatch, end: str) -> None:
     rng = random.Random(end)
@@ -89,6 +90,7 @@ def test_memory_is_limited_and_released(load: Importer, parsed: list[str], monke
     assert reread_cache._reserved == before
 
 
+@pytest.mark.guarantee("consistent-results")
 def test_the_last_row_decides_before_the_first_is_returned(load: Importer, parsed: list[str]) -> None:
     path = load.folder / "a.csv"
     path.write_text("id,n\n" + "1,2\n" * 2000 + "1,two\n")

@@ -41,6 +41,7 @@ def generated(dice, depth=2):
     return dice.choice([items, frozenset(items[:1]), stored_key(generated(dice, depth - 1))])
 
 
+@pytest.mark.guarantee("python-objects")
 def test_generated_keys_come_back_and_never_share_a_pair():
     dice = random.Random(1)
     keys = {repr(key): key for key in [generated(dice) for _ in range(1000)]}

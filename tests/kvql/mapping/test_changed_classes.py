@@ -64,6 +64,7 @@ def migrated(kind, documents):
         return message, plain.get_many(documents)
 
 
+@pytest.mark.guarantee("python-objects")
 @pytest.mark.parametrize("library", LIBRARIES)
 def test_a_renamed_and_an_added_field(library):
     cls = make(library, name=str, mobile=(str, ""), plan=(str, "it's free"))
@@ -85,6 +86,7 @@ def test_a_field_of_another_type_is_not_taken_for_a_rename(library):
     assert migrated(cls, {"a": {"name": "Ann", "age": 3}})[1] == {"a": {"name": "Ann", "tags": []}}
 
 
+@pytest.mark.guarantee("python-objects")
 @pytest.mark.parametrize("library", LIBRARIES)
 @pytest.mark.parametrize(
     ("wrap_type", "wrap"),

@@ -56,6 +56,7 @@ def rolled_back(store):
         raise InterruptedError
 
 
+@pytest.mark.guarantee("shared-folders")
 def test_a_transaction_on_either_dict_covers_both_and_their_queues(orders):
     stock = orders.open("stock", type=Stock)
     mail = stock.queue("mail")
@@ -73,6 +74,7 @@ def test_a_transaction_on_either_dict_covers_both_and_their_queues(orders):
     assert (dict(orders), dict(stock)) == ({"a": 1}, {"tea": Stock(1)})
 
 
+@pytest.mark.guarantee("shared-folders")
 def test_each_dict_and_connection_keeps_its_namespace(orders):
     stock = orders.open("stock")
     for outer, inner in (orders, stock), (stock, orders):
@@ -185,6 +187,7 @@ def test_a_cache_and_a_replica_open_plain_stores(place):
             assert (type(second), second.age) == (kvql.Store, 0)
 
 
+@pytest.mark.guarantee("shared-folders")
 @on_shared_stores
 def test_writing_through_a_separately_opened_dict_is_refused(orders, place, tmp_path):
     def write_with_sql(block):

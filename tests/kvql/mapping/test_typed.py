@@ -83,6 +83,7 @@ def generated(dice, make_class, depth):
     ])  # fmt: skip
 
 
+@pytest.mark.guarantee("python-objects")
 @pytest.mark.parametrize("library", CLASSES)
 def test_generated_objects_come_back_equal(library):
     dice = random.Random(library)
@@ -182,6 +183,7 @@ def test_a_new_field_needs_only_a_default():
             assert store["a"] == Order(Decimal(5), [])
 
 
+@pytest.mark.guarantee("python-objects")
 @pytest.mark.parametrize(
     ("kind", "value", "reason"),
     [

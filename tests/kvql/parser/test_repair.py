@@ -49,6 +49,7 @@ def test_repair(text, repaired):
     assert (statement and parse(statement)) == (repaired and parse(repaired)), error.hint
 
 
+@pytest.mark.guarantee("hints")
 @pytest.mark.parametrize(
     "text",
     [
@@ -113,6 +114,7 @@ def conditions(text):
     return sum(write.where is not None for write in writes)
 
 
+@pytest.mark.guarantee("hints")
 @pytest.mark.long
 def test_damaged_golden_statements():
     results = list(cases(100))

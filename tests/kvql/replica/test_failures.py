@@ -87,6 +87,7 @@ def test_a_killed_server(own: Server, admin: Any, warned: list[Any]) -> None:
         assert store.restores == 0 and not any(change.reloaded for change in changes)
 
 
+@pytest.mark.guarantee("replicas")
 def test_a_frozen_server(own: Server, admin: Any, warned: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(feed, "SILENCE_S", WAIT_S)  # nothing may depend on the connection
     monkeypatch.setattr(local_reads, "WARNS_S", 1.5)

@@ -85,6 +85,7 @@ def agree(replica: kvql.Store, plain: kvql.Store, keys: list[Any]) -> None:
     assert reads(replica, keys) == reads(plain, keys)
 
 
+@pytest.mark.guarantee("replicas")
 @pytest.mark.long
 def test_all_values_and_keys(shared: Server, replica: kvql.Store, plain: kvql.Store) -> None:
     pairs = {f"v{n}": value for n, value in enumerate(VALUES)} | dict.fromkeys(KEYS, 1)
@@ -137,6 +138,7 @@ TABLES = {
 }  # fmt: skip
 
 
+@pytest.mark.guarantee("replicas")
 @pytest.mark.long
 @pytest.mark.filterwarnings("error::kvql.ReplicaWarning")
 @pytest.mark.parametrize("story", TABLES)
@@ -215,6 +217,7 @@ def test_coders_and_pickles(shared: Server, shop: None) -> None:
             assert (copy["a"], copy["b"]) == ({1}, 2j) and copy._replica.options.max_stale_s == 3600
 
 
+@pytest.mark.guarantee("replicas")
 @pytest.mark.long
 def test_own_writes_are_seen_at_once(shared: Server, shop: None, monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the connection of the replica is slow, so each write is confirmed long before its event arrives."""

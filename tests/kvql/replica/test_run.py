@@ -9,6 +9,7 @@ import pytest
 from tests.kvql.replica import run
 
 
+@pytest.mark.guarantee("replicas")
 @pytest.mark.long
 @pytest.mark.parametrize("engine", run.ENGINES)
 def test_no_read_is_wrong_half_or_older(engine: str, tmp_path: Path) -> None:

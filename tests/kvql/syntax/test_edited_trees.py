@@ -86,6 +86,7 @@ def outcomes(earlier, tree, text):
     return (first, printed) if first == second else (None, None)  # the result is random, or counts up
 
 
+@pytest.mark.guarantee("syntax-trees")
 @pytest.mark.long
 def test_each_field_of_each_class_in_the_golden_statements():
     scripts = [trees(path) for path in harness.scripts()]

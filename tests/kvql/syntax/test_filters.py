@@ -114,11 +114,13 @@ def check(for_tenant, stores, text):
     assert answer(shared, kvql.unparse(filtered)) == expected, text
 
 
+@pytest.mark.guarantee("syntax-trees")
 @pytest.mark.parametrize("text", QUERIES)
 def test_queries(for_tenant, stores, text):
     check(for_tenant, stores, text)
 
 
+@pytest.mark.guarantee("syntax-trees")
 @pytest.mark.long
 def test_each_pair_of_joins(for_tenant, stores):
     kinds = ["JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN"]
@@ -208,6 +210,7 @@ def test_a_condition_reads_the_table_rather_than_a_with_query(stores):
     assert answer(stores[0], confined(text, condition))[1] == [(3,)]
 
 
+@pytest.mark.guarantee("syntax-trees")
 @pytest.mark.parametrize(
     "text",
     [
@@ -251,6 +254,7 @@ UNCONFINED = """
 """
 
 
+@pytest.mark.guarantee("syntax-trees")
 def test_whatever_cannot_be_filtered_is_refused():
     for tree in (*kvql.parse(UNCONFINED), FutureStatement(ast.Name("t")), list(kvql.parse("FROM t"))):
         with pytest.raises(kvql.NotSupportedError, match="cannot enforce the condition"):

@@ -161,6 +161,7 @@ def test_a_write_that_has_not_ended_is_finished_before_the_next(con, monkeypatch
     assert adopted
 
 
+@pytest.mark.guarantee("retries")
 def test_a_write_whose_answer_is_lost_is_applied_once(con, monkeypatch):
     adopted = count(monkeypatch, Conversation, "adopt")
     answer = Session._answer
@@ -175,6 +176,7 @@ def test_a_write_whose_answer_is_lost_is_applied_once(con, monkeypatch):
     assert [con.execute(ADD, [1]).fetchone()[0] for _ in range(WARM)] == list(range(2, WARM + 2))
 
 
+@pytest.mark.guarantee("retries")
 def test_ctrl_c_ends_the_wait(con, monkeypatch):
     adopted = count(monkeypatch, Conversation, "adopt")
     is_interrupted = threading.Event()
@@ -269,6 +271,7 @@ def test_a_call_follows_the_namespace_in_use(con):
         assert con.execute("GET ?", ["a"]).fetchall() == [("a", value)]
 
 
+@pytest.mark.guarantee("retries")
 @pytest.mark.parametrize("read", ["GET ?", "SELECT key, value FROM main WHERE key = ?"])
 def test_a_repeated_read_obeys_privileges(con, connect, monkeypatch, read):
     con.execute("PUT b 'secret'")

@@ -101,6 +101,7 @@ def lose_the_answer(store, proxy, admin, threads, job):
     return pull.result()
 
 
+@pytest.mark.guarantee("queues")
 def test_a_large_item_outlasts_its_lost_answer_but_not_purge(server, place, proxy, admin, threads):
     job = "doomed-job" + LARGE
     with kvql.open(**place) as store:
@@ -142,6 +143,7 @@ def test_a_copy_on_another_server_takes_the_item(mongodb, tmp_path, threads):
         both.stop()
 
 
+@pytest.mark.guarantee("queues")
 def test_a_repeated_wait_replaces_its_first_copy(place, proxy, admin, threads):
     with kvql.open(**place) as store:
         pull = threads.submit(store.pull, "jobs", timeout=None)
@@ -179,6 +181,7 @@ def test_two_waits_with_one_idempotency_key_both_get_the_item(server, admin, thr
     assert [one.result() for one in pops] == [[("jobs", "job")]] * 2
 
 
+@pytest.mark.guarantee("queues")
 @pytest.mark.parametrize("kind", ["server", "folder", "memory"])
 def test_close_ends_a_waiting_pull(kind, place, admin, threads, tmp_path):
     place = {"server": place, "folder": {"target": tmp_path}, "memory": {"target": ":memory:"}}[kind]
@@ -274,6 +277,7 @@ async def test_close_ends_the_pull_of_a_task(kind, place, admin, tmp_path, monke
         await pull
 
 
+@pytest.mark.guarantee("queues")
 @pytest.mark.filterwarnings("ignore:unclosed connection")
 @pytest.mark.parametrize("end", ["returns", "cancels", "cancels and yields", "has no item yet"])
 def test_the_end_of_the_loop_leaves_the_item_in_its_list(end, place, proxy, admin):

@@ -397,6 +397,7 @@ def test_between_commit_and_acknowledgement(server: Server, statement: str, deat
         assert answer[0] == 1
 
 
+@pytest.mark.guarantee("retries")
 @pytest.mark.long
 def test_an_idempotency_key_outlives_the_server(server: Server) -> None:
     with server.connect("shop") as con:

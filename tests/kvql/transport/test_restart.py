@@ -53,6 +53,7 @@ class Restarts:
         self._thread.join()
 
 
+@pytest.mark.guarantee("retries")
 def test_threads(server: Server, target: dict[str, Any]) -> None:
     """The pool also opens new connections while the server is away."""
 
@@ -77,6 +78,7 @@ def test_threads(server: Server, target: dict[str, Any]) -> None:
             assert (con.get("n"), con.get("m")) == (rounds, rounds)
 
 
+@pytest.mark.guarantee("retries")
 def test_many_tasks(server: Server, target: dict[str, Any]) -> None:
     async def main() -> None:
         async with kvql.aio.connect(**target) as con:
@@ -100,6 +102,7 @@ def test_many_tasks(server: Server, target: dict[str, Any]) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.guarantee("retries")
 def test_a_load(server: Server, target: dict[str, Any]) -> None:
     def rows() -> Iterator[tuple[str, int]]:
         while go_on():

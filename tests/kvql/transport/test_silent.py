@@ -68,6 +68,7 @@ def refused(connection: Any, statement: str) -> errors.Error:
     return caught.value
 
 
+@pytest.mark.guarantee("timeouts")
 @pytest.mark.long
 @pytest.mark.parametrize("statement", READS)
 def test_a_read_is_cancelled(server: Server, con: Any, statement: str) -> None:
@@ -80,6 +81,7 @@ def test_a_read_is_cancelled(server: Server, con: Any, statement: str) -> None:
         assert other.execute("GET c").fetchone() == ("c", 1), "it is committed: nothing is open in the server"
 
 
+@pytest.mark.guarantee("timeouts")
 @pytest.mark.long
 @pytest.mark.parametrize("statement", WRITES)
 def test_the_outcome_of_a_write_is_unknown(server: Server, con: Any, statement: str) -> None:
@@ -98,6 +100,7 @@ def test_an_unsent_write_was_not_executed(server: Server, con: Any) -> None:
     assert con.execute("HAS never").fetchone() == ("never", False)
 
 
+@pytest.mark.guarantee("timeouts")
 @pytest.mark.parametrize("statement", ["GET a", "UPSERT d 2", "SAVEPOINT s"])
 def test_a_transaction_is_rolled_back(server: Server, con: Any, statement: str) -> None:
     con.execute("BEGIN")

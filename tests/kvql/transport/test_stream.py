@@ -53,6 +53,7 @@ def test_lookups_stay_in_the_session(server, calls):
     assert not calls
 
 
+@pytest.mark.guarantee("progress")
 def test_the_same_text_returns_one_row_and_then_millions(server, calls):
     with server.connect() as con:
         for _ in range(10):
@@ -64,6 +65,7 @@ def test_the_same_text_returns_one_row_and_then_millions(server, calls):
         unread.close()
 
 
+@pytest.mark.guarantee("progress")
 def test_a_large_query_is_executed_once(server):
     with server.connect() as con:
         con.execute("CREATE SEQUENCE numbers")

@@ -66,6 +66,7 @@ def users(server_of: Callable[[str], Server]) -> Iterator[tuple[Any, Any]]:
         yield admin, user
 
 
+@pytest.mark.guarantee("privileges")
 @pytest.mark.parametrize("others", [0, pytest.param(9, marks=pytest.mark.long)], ids=["few", "many prefixes"])
 def test_changed_rights_end_a_watch(users: tuple[Any, Any], others: int) -> None:
     admin, user = users

@@ -70,6 +70,7 @@ def check(server: Server, found: list[Event], start: int) -> None:
         assert folded.pairs == dict(connection.execute("SHOW DATA").fetchall())
 
 
+@pytest.mark.guarantee("watches")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(1, soak=2)))
 def test_connections_that_are_cut(seed: int, tmp_path: Path) -> None:

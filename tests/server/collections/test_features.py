@@ -84,6 +84,7 @@ async def test_rights_on_a_prefix_cover_the_members(rig: Rig) -> None:
     assert await rig.contents() == {"ann:q": [2], "bob:q": [1]}
 
 
+@pytest.mark.guarantee("queues")
 @pytest.mark.parametrize("is_first", [True, False])
 @pytest.mark.parametrize("statement", ["UPSERT q 1", "TRUNCATE NAMESPACE t"])
 async def test_a_blind_write_conflicts_with_a_new_collection(rig: Rig, statement: str, is_first: bool) -> None:
@@ -204,6 +205,7 @@ async def test_a_program_leaves_no_members(tmp_path: Path, how: str) -> None:
     await engine.close()
 
 
+@pytest.mark.guarantee("queues")
 @pytest.mark.long
 async def test_verify_finds_orphans_and_missing_members(tmp_path: Path) -> None:
     rig = await filled(tmp_path, "abc")

@@ -226,6 +226,7 @@ class Generator:
         await self.open()
 
 
+@pytest.mark.guarantee("queues")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(1, soak=8)))
 @pytest.mark.parametrize("store", ["folder", "bulk", pytest.param("etcd", marks=pytest.mark.checkpoints), "mongodb"])

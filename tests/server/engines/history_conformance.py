@@ -166,6 +166,7 @@ class HistoryConformance:
             pages = snapshot.history("a", "k", "k\0", revisions[2])
             assert [entry.value async for page in pages for _, entry in page] == [2, 3]
 
+    @pytest.mark.guarantee("time-travel")
     @pytest.mark.parametrize("seed", range(6))
     async def test_every_revision_can_be_read(self, engine: Any, clock: ManualClock, seed: int) -> None:
         store = RandomStore(engine, clock, seed)
@@ -248,6 +249,7 @@ class HistoryConformance:
         assert (await asyncio.wait_for(waiting, WAIT_S)).revision == third
         await watching.aclose()
 
+    @pytest.mark.guarantee("time-travel")
     async def test_history_is_deleted_when_its_time_ends(self, engine: Any, clock: ManualClock) -> None:
         engine.keep_history("a", 60 * SECOND, 1 << 20)
         store = RandomStore(engine, clock, 1)
@@ -272,6 +274,7 @@ class HistoryConformance:
         newest = await state_at(engine, max(store.states))
         assert {row[0]: row[2] for row in await history_of(engine)} == {key: state[0] for key, state in newest.items()}
 
+    @pytest.mark.guarantee("time-travel")
     async def test_history_is_bounded_by_bytes(self, engine: Any, clock: ManualClock) -> None:
         engine.keep_history("a", 3600 * SECOND, 2 << 20)
         for n in range(400):

@@ -226,7 +226,7 @@ def compare(snapshot: Any, seen: State) -> None:
         assert [entry and entry.value for entry in got] == [expected.get(f"k{n}", (None,))[0] for n in range(8)]
 
 
-TestStoreAgainstModel = pytest.mark.long(StoreAgainstModel.TestCase)
+TestStoreAgainstModel = pytest.mark.guarantee("commit-order")(pytest.mark.long(StoreAgainstModel.TestCase))
 TestStoreAgainstModel.settings = settings(
     max_examples=enough(30, soak=80), stateful_step_count=30, deadline=None, suppress_health_check=list(HealthCheck)
 )

@@ -150,6 +150,7 @@ def test_a_repeated_request_gets_the_same_counts(served: Any) -> None:
         assert described(served.execute("DELETE FROM firms WHERE id = 1", idempotency_key="once").changes) == CASCADE
 
 
+@pytest.mark.guarantee("confidentiality")
 @pytest.mark.parametrize("begin", ["SELECT 1", "BEGIN"])
 def test_hidden_tables_and_keys_are_not_counted(served: Any, server_of: Callable[[str], Server], begin: str) -> None:
     user = USERS[1]["username"]

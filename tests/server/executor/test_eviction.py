@@ -63,6 +63,7 @@ def test_the_oldest_unread_pair_leaves(store: TimedStore, statements: str, left:
     assert keys(store) == left
 
 
+@pytest.mark.guarantee("caches")
 def test_a_write_that_fails_evicts_nothing(store: TimedStore) -> None:
     error = store.first.refusal("PUT d 4, e 5, f 6, g 7")
     assert (error.sqlstate, error.message) == ("53400", "namespace s has room for 3 keys, but this write alone needs 4")

@@ -64,6 +64,7 @@ def store():
         yield store
 
 
+@pytest.mark.guarantee("full-disk")
 def test_a_queue_at_its_quota_can_be_drained(store):
     queue = store.queue("jobs")
     assert fill(queue, "53400", 0) == 0
@@ -109,6 +110,7 @@ def test_errors_are_bounded_but_never_prevent_a_retry(store, caplog):
     assert "could not store the error message for job 2" in caplog.text
 
 
+@pytest.mark.guarantee("full-disk")
 @pytest.mark.long
 def test_a_server_at_max_bytes(tmp_path, monkeypatch):
     monkeypatch.setenv("KVQL_SERVER_MAX_BYTES", "1000000")
@@ -118,6 +120,7 @@ def test_a_server_at_max_bytes(tmp_path, monkeypatch):
         assert drain(queue) == pushed > 15
 
 
+@pytest.mark.guarantee("full-disk")
 @pytest.mark.long
 @pytest.mark.parametrize("is_served", [False, True], ids=["embedded", "server"])
 def test_a_full_disk(small_disk, is_served):

@@ -21,6 +21,7 @@ from tests.servers import WAIT_S
 PAIRS = 5_000
 
 
+@pytest.mark.guarantee("progress")
 @pytest.mark.long
 @pytest.mark.parametrize(("free_s", "expected"), [(0.0, 1), (WAIT_S, TRIES_FREE)])
 async def test_a_mass_update_beside_writers(free_s: float, expected: int, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -61,6 +61,7 @@ def refused(connection: kvql.Connection, text: str, parameters: Any = None) -> s
 # ── other transactions ────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.guarantee("snapshots")
 @pytest.mark.long
 def test_readers_do_not_block_writers_and_keep_their_snapshot(engine: Any) -> None:
     """Ten transactions and a half-read result stay open while a writer changes, deletes and truncates their pairs."""
@@ -267,6 +268,7 @@ async def _serve_and_kill(engine: Any) -> None:
         await con.execute("PUT mine 2")
 
 
+@pytest.mark.guarantee("rollback")
 @pytest.mark.long
 def test_a_killed_client_leaves_no_open_transaction(engine: Any) -> None:
     asyncio.run(_serve_and_kill(engine))

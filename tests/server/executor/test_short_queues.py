@@ -72,6 +72,7 @@ async def effects_on_a_server():
         return effects, len(shop.general)
 
 
+@pytest.mark.guarantee("consistent-results")
 async def test_a_server_with_the_road_on_and_off(monkeypatch):
     on, general_on = await effects_on_a_server()
     monkeypatch.setattr("kvql_server.statements.prepared.policy.AFTER", 10**9)

@@ -65,6 +65,7 @@ async def get_on_the_road(shop, text):
     raise AssertionError("it has never taken the short road")
 
 
+@pytest.mark.guarantee("privileges")
 @pytest.mark.parametrize(
     ("text", "change", "sqlstate"),
     [
@@ -85,6 +86,7 @@ async def test_a_change_holds_for_the_next_statement(shop, text, change, sqlstat
         assert raised.value.sqlstate == sqlstate
 
 
+@pytest.mark.guarantee("durability")
 async def test_a_lock_holds_for_the_next_statement(shop):
     await get_on_the_road(shop, UPDATE)
     other = await shop.door.log_in("root")
@@ -108,6 +110,7 @@ async def test_a_repeated_request_is_carried_out_once(shop):
     assert await (await shop.root.execute("SELECT n FROM jobs WHERE id = 1")).fetchall() == [(7,)]
 
 
+@pytest.mark.guarantee("durability")
 async def test_confirmed_writes_survive_a_power_loss():
     disk = Disk()
     states = []

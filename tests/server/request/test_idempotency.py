@@ -151,6 +151,7 @@ def test_requests_that_take_no_key(pair: Wire, key: bytes) -> None:
     assert pair.rows(get("a", namespace="t")) == [("a", 1)]
 
 
+@pytest.mark.guarantee("retries")
 def test_a_commit(pair: Wire, key: bytes) -> None:
     session = pair.session()
     session.ask(act(BEGIN, id=1))
@@ -201,6 +202,7 @@ def test_a_commit_that_arrives_after_its_repetition(pair: Wire, key: bytes) -> N
     fresh.close()
 
 
+@pytest.mark.guarantee("retries")
 def test_two_at_once(pair: Wire, key: bytes) -> None:
     """A statement on many pairs yields to others. Its repetition must not run in between."""
     pair.execute(put([(f"k{i}", 0) for i in range(1500)], "t"))

@@ -84,6 +84,7 @@ def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Expiring]
     step(made.engine.close())
 
 
+@pytest.mark.guarantee("progress")
 @pytest.mark.parametrize("text", SERIALIZABLE + OF_THE_PAST)
 def test_others_run_between_pages(store: Expiring, text: str) -> None:
     store.fill()

@@ -91,6 +91,7 @@ def test_long_requests_take_turns() -> None:
     assert names == "a" + "abcd" * 9 + "bcd", "the first one found the event loop free"
 
 
+@pytest.mark.guarantee("progress")
 def test_a_new_request_waits_for_one_turn_only() -> None:
     rounds = Rounds()
 
@@ -236,6 +237,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
     step(made.engine.close())
 
 
+@pytest.mark.guarantee("progress")
 @pytest.mark.long
 @pytest.mark.parametrize(
     "text",
@@ -258,6 +260,7 @@ def test_four_long_requests_have_one_turn_at_a_time(store: Store, text: str) -> 
     assert max(one[0] for one in turns) < min(one[-1] for one in turns), "none of them waited for the end of another"
 
 
+@pytest.mark.guarantee("progress")
 @pytest.mark.long
 @pytest.mark.parametrize("text", ["ROLLBACK TO s", "ROLLBACK", "DRY RUN DELETE FROM t"])
 def test_undoing_many_writes_has_turns(store: Store, text: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -293,6 +296,7 @@ def test_counting_has_turns_if_pairs_have_expired(store: Store) -> None:
     assert len(rounds.turns) >= 2 * (PAIRS * 2 // 4096)
 
 
+@pytest.mark.guarantee("progress")
 @pytest.mark.long
 def test_the_history_of_many_deleted_pairs_has_turns(store: Store) -> None:
     step(store.engine.commit_many([Transaction((), [Delete("t", f"k0-{n}") for n in range(PAIRS)])]))
@@ -344,6 +348,7 @@ def test_one_pair_of_an_earlier_state_has_turns(store: Store) -> None:
     assert len(rounds.turns) >= PAIRS // PAGE_CHANGES, "others can run while the later changes are undone"
 
 
+@pytest.mark.guarantee("progress")
 @pytest.mark.long
 def test_the_events_of_a_large_commit_have_turns(store: Store) -> None:
     revision = store.engine.shown_revision("t")
@@ -354,6 +359,7 @@ def test_the_events_of_a_large_commit_have_turns(store: Store) -> None:
     assert len(rounds.turns) >= 2 * (PAIRS // SORTED), "to read the changes, and to sort them"
 
 
+@pytest.mark.guarantee("progress")
 def test_the_rest_of_a_failed_text_is_freed_in_turns() -> None:
     rounds, count = Rounds(), 2_000
 

@@ -111,6 +111,7 @@ def test_an_index_finds_the_rows_for_a_computed_constant(store: TimedStore, zone
             rows(store, "DROP TABLE t", zone)
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.parametrize(
     ("text", "condition", "index"),
     [

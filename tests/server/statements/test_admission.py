@@ -176,6 +176,7 @@ def test_a_new_rule_for_values_reaches_each_way_of_writing(con, way, monkeypatch
         WAYS[way](con, "a", "x666")
 
 
+@pytest.mark.guarantee("constraints")
 @pytest.mark.parametrize("way", row_writes.WAYS)
 def test_a_new_rule_for_values_reaches_each_way_of_writing_rows(con, way, monkeypatch):
     con.executescript(row_writes.SETUP)
@@ -203,6 +204,7 @@ OTHER_VALUES = {
 }
 
 
+@pytest.mark.guarantee("constraints")
 @pytest.mark.parametrize("way", OTHER_VALUES)
 def test_a_new_rule_for_values_reaches_every_other_value(con, way, monkeypatch):
     preparation, statement = OTHER_VALUES[way]

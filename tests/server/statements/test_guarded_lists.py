@@ -44,6 +44,7 @@ def sessions(tmp_path: Path, hashed: str) -> Iterator[tuple[Any, Any]]:
         yield reader, other
 
 
+@pytest.mark.guarantee("serializability")
 @pytest.mark.parametrize(
     ("read", "change"),
     [
@@ -83,6 +84,7 @@ def test_other_changes_are_no_conflict(sessions: tuple[Any, Any], read: str, cha
     assert commits(*sessions, read, change)
 
 
+@pytest.mark.guarantee("serializability")
 def test_other_users_conflict_only_with_what_they_see(server: Server) -> None:
     with server.connect() as admin, server.connect(user="user") as user:
         for statement in ("USE own", "PUT mine 0"):

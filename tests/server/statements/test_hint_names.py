@@ -94,6 +94,7 @@ def run_case(con, script, table, column):
     return hint_of(con, last, parameters), names
 
 
+@pytest.mark.guarantee("hints")
 @pytest.mark.long
 @pytest.mark.parametrize("case", CASES)
 def test_statements(case):
@@ -119,6 +120,7 @@ def test_expressions(case):
             assert names_in(tree) >= {names[key] for key in wanted}, hint
 
 
+@pytest.mark.guarantee("hints")
 @pytest.mark.long
 def test_privileges(server):
     with server.connect() as admin:

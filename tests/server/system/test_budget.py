@@ -46,6 +46,7 @@ def server_settings(**given):
     return Reloader(given, {}, None).settings
 
 
+@pytest.mark.guarantee("bounded-memory")
 @pytest.mark.parametrize("name", ["memory.max", "memory.high"])
 @pytest.mark.parametrize(("size", "expected"), [(256, [35, 16, 4]), (512, [195, 49, 24]), (1024, [512, 128, 64])])
 def test_a_small_container_lowers_only_the_defaults_that_cause_no_failure(limit, name, size, expected):
@@ -64,6 +65,7 @@ def test_explicit_settings_win(limit, monkeypatch):
     assert budget.server_budget() == 200 * MEBIBYTE
 
 
+@pytest.mark.guarantee("bounded-memory")
 def test_a_server_does_not_spill_sooner_without_room_for_it(limit, tmp_path, monkeypatch):
     limit(256)
     assert server_settings(temp_bytes_max=1000).spill_bytes == Settings().spill_bytes

@@ -26,6 +26,7 @@ def test_it_starts_with_the_system_time() -> None:
 JUMPS = st.sampled_from([0, 1, -1, 30, -30, 3600, -3600, DAY_S, -DAY_S, 10 * YEAR_S, -10 * YEAR_S])
 
 
+@pytest.mark.guarantee("commit-order")
 @pytest.mark.long
 @given(st.lists(st.tuples(JUMPS, st.sampled_from([0.001, 0.7, 3, 11, 1800]), st.integers(1, 5)), max_size=20))
 def test_it_always_advances(moves: list[tuple[int, float, int]]) -> None:
@@ -65,6 +66,7 @@ def test_it_slows_down_until_the_system_clock_catches_up() -> None:
     assert clock.now() == machine.true - 3600 * SECOND
 
 
+@pytest.mark.guarantee("commit-order")
 def test_a_system_clock_that_is_years_ahead_for_a_moment_is_not_followed() -> None:
     machine = Machine()
     clock = machine.clock()
@@ -109,6 +111,7 @@ def test_a_difference_is_logged_when_it_begins_and_when_it_ends(caplog: pytest.L
     assert len(caplog.records) == 2 and caplog.records[1].getMessage().endswith("agree again")
 
 
+@pytest.mark.guarantee("commit-order")
 @pytest.mark.parametrize("wrong_s", [-DAY_S, 10 * YEAR_S])
 def test_pairs_expire_and_checkpoints_run_while_the_clock_is_wrong(tmp_path: Path, wrong_s: int) -> None:
     """Write a pair that lives for a second while the system clock is wrong, then restart the server."""

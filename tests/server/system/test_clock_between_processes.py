@@ -45,6 +45,7 @@ def command(request, machine, tmp_path):
     return run
 
 
+@pytest.mark.guarantee("commit-order")
 def test_one_wrong_run_is_not_followed(command):
     assert command(DAY_S, WRONG_S) == 0
     assert command(30, WRONG_S) == 0
@@ -52,6 +53,7 @@ def test_one_wrong_run_is_not_followed(command):
     assert command(3600, WRONG_S) == 0, "the run with the right clock has ended the first wait"
 
 
+@pytest.mark.guarantee("commit-order")
 def test_a_corrected_clock_is_adopted_by_short_commands(command):
     assert [command(25, WRONG_S) for _ in range(5)] == [0, 0, 0, WRONG_S, WRONG_S]
 

@@ -115,6 +115,7 @@ def test_a_row_is_as_new_as_its_statement_after_a_pause(site, write, is_running)
             assert written_at(con, "new") == site.system
 
 
+@pytest.mark.guarantee("commit-order")
 @pytest.mark.parametrize("then", ["", "VACUUM", "reboot"])
 def test_commits_under_a_wrong_clock_advance_nothing(site, write, then):
     with site.connect() as running:
@@ -134,6 +135,7 @@ def test_commits_under_a_wrong_clock_advance_nothing(site, write, then):
     assert run("verify", site.folder).exit_code == 0
 
 
+@pytest.mark.guarantee("commit-order")
 def test_a_commit_is_not_dated_before_its_transaction(site):
     with site.connect() as con:
         with site.wrong_clock():
@@ -283,6 +285,7 @@ READS = [
 RESTORES = ["RESTORE FROM main AS OF TIMESTAMP ?", "RESTORE REVISION WHERE time > ?"]
 
 
+@pytest.mark.guarantee("commit-order")
 @pytest.mark.parametrize("later_s", [0, 9 * HOUR_S])
 @pytest.mark.parametrize("is_used", [False, True])
 def test_a_time_in_the_period_is_doubted(site, later_s, is_used):
@@ -461,6 +464,7 @@ class Scenario:
         assert kept >= {key for key, time in self.undoable.items() if time > true - HOUR_S * SECOND}
 
 
+@pytest.mark.guarantee("commit-order")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(4, soak=200)))
 def test_random_jumps_restarts_and_processes(site, seed):

@@ -131,6 +131,7 @@ def test_sighup_changes_a_running_server(tmp_path, started):
     assert '"message": "slow statement"' in log
 
 
+@pytest.mark.guarantee("disk-errors")
 @pytest.mark.long
 def test_a_missing_store_is_refused(tmp_path, started):
     refused = run(tmp_path, "start", "--no-create", "--listen", "localhost:0")
@@ -149,6 +150,7 @@ def test_a_conversion_is_logged(tmp_path, started):
     assert f"upgraded the store in {tmp_path / 'data'} from format 9 to" in started().logs[-1].read_text()
 
 
+@pytest.mark.guarantee("corruption")
 @pytest.mark.long
 def test_damage_and_free_space_are_shown(tmp_path, started):
     with kvql.connect(tmp_path / "data", autocommit=True) as connection:
@@ -172,6 +174,7 @@ def test_damage_and_free_space_are_shown(tmp_path, started):
         assert 0 < found["disk_writable_bytes"] < found["disk_free_bytes"] <= shutil.disk_usage(tmp_path).total
 
 
+@pytest.mark.guarantee("corruption")
 @pytest.mark.long
 def test_a_program_gets_xx001_for_any_damage_in_a_layer(tmp_path):
     with kvql.connect(tmp_path / "sound", autocommit=True) as connection:
@@ -210,6 +213,7 @@ def test_a_frozen_client_loses_its_locks(started):
                 client.kill()
 
 
+@pytest.mark.guarantee("disk-errors")
 @pytest.mark.long
 def test_a_lost_store_is_only_replaced_on_request(tmp_path, started):
     server = started()

@@ -63,6 +63,7 @@ def tool(*arguments):
     return done.output
 
 
+@pytest.mark.guarantee("shared-folders")
 @pytest.mark.long
 @pytest.mark.parametrize("state", ["running", "stopped"])
 def test_readers_on_nfs(nfs, state, tmp_path):

@@ -72,6 +72,7 @@ def test_a_jump_while_a_server_is_running_is_no_pause(tmp_path):
         assert leads_s(machine, clock) == [0, pytest.approx(used_s, abs=5)]
 
 
+@pytest.mark.guarantee("commit-order")
 def test_statements_use_the_system_clock(folder):
     with kvql.open(folder) as store:
         store.queue("jobs").push(1, delay=3600)
@@ -93,6 +94,7 @@ def test_as_of_sees_the_state_before_the_pause(folder):
         assert column(con, "SELECT value FROM main AS OF TIMESTAMP now()") == [2]
 
 
+@pytest.mark.guarantee("commit-order")
 @pytest.mark.long
 def test_a_wrong_clock_erases_nothing(folder):
     with kvql.connect(folder, autocommit=True) as con:
@@ -262,6 +264,7 @@ def assert_is_intact(folder):
         assert con.get("token") == "old"
 
 
+@pytest.mark.guarantee("commit-order")
 @pytest.mark.long
 @pytest.mark.parametrize("sends_under_wrong_clock", [False, True])
 @pytest.mark.parametrize("then", ["UPSERT a 3", "UPSERT a 3; VACUUM"])

@@ -89,6 +89,7 @@ def test_the_files_of_a_user_count_together() -> None:
     assert files[1].reserve(60) == 0
 
 
+@pytest.mark.guarantee("full-disk")
 @pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="needs /proc")
 def test_a_file_is_private_and_ends_with_its_statement(small: Any) -> None:
     cursor = small.execute(SORT)
@@ -103,6 +104,7 @@ def test_a_file_is_private_and_ends_with_its_statement(small: Any) -> None:
     assert kept.value and not open_files()
 
 
+@pytest.mark.guarantee("full-disk")
 @pytest.mark.parametrize("how", ["nearly", "quite"])
 def test_a_full_disk_fails_only_the_statement(small: Any, monkeypatch: pytest.MonkeyPatch, how: str) -> None:
     def disk(descriptor: int) -> Any:

@@ -38,6 +38,7 @@ def run(*arguments: object) -> Result:
     return CliRunner().invoke(main, [str(each) for each in arguments])
 
 
+@pytest.mark.guarantee("commit-order")
 def test_the_store_is_back_in_the_present(tmp_path: Path) -> None:
     store = TimedStore("hashtable", tmp_path)
     store("CREATE NAMESPACE gone WITH (history = '6000d'); USE gone; PUT k 1; CREATE NAMESPACE brief")
@@ -106,6 +107,7 @@ def seen(disk: Disk, now: int) -> tuple[Any, ...]:
     return revision, pairs, states
 
 
+@pytest.mark.guarantee("commit-order")
 @seeds(enough(3, soak=4), quick=0, openers=ALL)
 def test_nothing_is_lost_by_a_power_loss_at_any_call(open_folder: Opener, seed: int) -> None:
     work = Workload(open_folder, seed, None, 40, lambda photo: None)

@@ -53,6 +53,7 @@ def run_change(con, name):
     return con.execute(CHANGES[name].format(newest)).revision
 
 
+@pytest.mark.guarantee("progress")
 @pytest.mark.parametrize("name", CHANGES)
 @pytest.mark.parametrize("other_user", ["nobody", "transaction", "watch"])
 def test_only_a_store_that_is_used_alone_gets_a_bulk_commit(con, commits, tmp_path, name, other_user):
@@ -127,6 +128,7 @@ def test_light_writes_are_listed_so_that_they_need_no_table_lock():
         assert writes.keys_since(None) == {"t": None}
 
 
+@pytest.mark.guarantee("progress")
 @pytest.mark.long
 def test_a_delete_on_a_server_does_not_fail_an_open_insert(server_of):
     server = server_of("hashtable")

@@ -92,6 +92,7 @@ def test_only_the_part_with_a_later_write_is_sealed_again(con, seen):
     assert con.execute("SELECT count(*), min(key.version) FROM t").fetchall() == [(600, 2)]
 
 
+@pytest.mark.guarantee("consistent-results")
 def test_parts_are_sealed_again_after_another_commit(con, seen, tmp_path):
     con.executescript("BEGIN; INSERT INTO t (id, n) SELECT i, 77 FROM generate_series(2000, 2299) i")
     with kvql.connect(tmp_path, autocommit=True) as other:
@@ -211,6 +212,7 @@ def outcomes(folder, texts):
     return dict(zip(texts, found, strict=True))
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.filterwarnings("ignore")
 def test_set_on_vectors_has_the_values_errors_and_notices_of_single_rows(tmp_path, request):
     expected = outcomes(tmp_path / "rows", ASSIGNMENTS)

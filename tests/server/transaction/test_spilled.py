@@ -112,6 +112,7 @@ def play(stored, seed, rounds):
             assert all(map(run, QUERIES))
 
 
+@pytest.mark.guarantee("serializability")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(1, soak=4)))
 def test_random_transactions_in_a_program(tmp_path, monkeypatch, seed):
@@ -130,6 +131,7 @@ def spilling_server(tmp_path):
     server.kill()
 
 
+@pytest.mark.guarantee("serializability")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", enough([4], soak=[4, 5]))
 def test_random_transactions_on_a_server_beside_another_client(spilling_server, seed):
@@ -304,6 +306,7 @@ def test_without_a_temporary_folder_the_writes_stay_in_memory(tmp_path, monkeypa
     assert not commits
 
 
+@pytest.mark.guarantee("serializability")
 @pytest.mark.parametrize("reads_max", [10, 10_000])
 @pytest.mark.parametrize(
     ("other", "sqlstate"),

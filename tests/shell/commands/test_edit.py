@@ -61,6 +61,7 @@ def test_another_encoding(shell: Shell, edit: Edit) -> None:
     assert "line 2 is not valid UTF-8" in edit("s/x/\udcf6/")
 
 
+@pytest.mark.guarantee("exact-writes")
 def test_invalid_json_can_be_corrected(shell: Shell, edit: Edit) -> None:
     typed(shell, 'PUT k {"a": {"b": 1}}')
     assert "invalid JSON at line 3, column 12" in edit("s/1/2 oops/")
@@ -68,6 +69,7 @@ def test_invalid_json_can_be_corrected(shell: Shell, edit: Edit) -> None:
     assert edit("s/oops//").startswith("a.b: 1 → 2\n")
 
 
+@pytest.mark.guarantee("exact-writes")
 @pytest.mark.parametrize("other", ["UPDATE k [3]", "DELETE k", "EXPIRE k 1h"])
 def test_a_conflict_keeps_both_changes(
     shell: Shell, edit: Edit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, other: str

@@ -63,6 +63,7 @@ def test_all_rows_arrive(client: Client, count: int, pipelined: bool) -> None:
     assert sorted(notes(client)) == ["a\tb"] * count + ["last"]
 
 
+@pytest.mark.guarantee("atomicity")
 @pytest.mark.parametrize("pipelined", [True, False])
 @pytest.mark.parametrize("bad", ["x\ta", "1\ttwice", "too few"])
 @pytest.mark.parametrize("count", [8, FITS])
@@ -86,6 +87,7 @@ def test_a_quota_does_not_split_a_copy(client: Client) -> None:
     assert notes(client) == []
 
 
+@pytest.mark.guarantee("atomicity")
 @pytest.mark.parametrize(("bad", "stayed"), [("x\ta", 90), ("too few", 95)])
 def test_a_larger_copy_says_what_stayed(client: Client, bad: str, stayed: int) -> None:
     _, printed = run(client, script(TOO_MANY, bad))

@@ -142,6 +142,7 @@ def test_an_exact_read_runs(filled: Prompt, command: str) -> None:
     assert filled.shell.offer() == ""
 
 
+@pytest.mark.guarantee("hints")
 @pytest.mark.parametrize("command", WRITES)
 def test_a_write_is_only_offered(filled: Prompt, command: str) -> None:
     before = contents(filled)
@@ -229,6 +230,7 @@ def test_an_error_shows_the_translation_that_failed(filled: Prompt) -> None:
     assert cells(filled, "HAS later") == "later false"
 
 
+@pytest.mark.guarantee("hints")
 def test_files_get_the_error_and_saved_sessions_the_translation(filled: Prompt) -> None:
     Path("keys.kvql").write_text("KEYS user:*;")
     for entry in ("\\i keys.kvql", "SOURCE 'keys.kvql'"):

@@ -166,6 +166,7 @@ def test_a_cancelled_import_begins_again(tmp_path: Path) -> None:
         file.close()
 
 
+@pytest.mark.guarantee("imports-and-exports")
 @pytest.mark.long
 def test_no_statement_runs_on_part_of_a_file(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text("id,n\n1,1\n2,2\n4,4,4\n")

@@ -69,6 +69,7 @@ def test_a_preview_shows_the_members_of_a_new_collection(run):
     assert code == 0 and "refund everyone" in printed
 
 
+@pytest.mark.guarantee("previews")
 @pytest.mark.parametrize(
     ("script", "words"),
     [
@@ -146,6 +147,7 @@ def test_a_preview_erases_no_table(run):
     assert ask("./shop", "GET a") == [("a", 1)]
 
 
+@pytest.mark.guarantee("previews")
 def test_a_preview_writes_no_file_and_creates_no_store(run):
     Path("users.csv").write_text("id,name\n5,eve\n6,too,many\n")
     script = "EXPORT users TO 'a.csv'; COPY users TO 'b.csv'; IMPORT FROM 'users.csv' INTO users"
@@ -185,6 +187,7 @@ def test_a_preview_leaves_sequences_as_they_were(run):
     assert ask("./shop", "SELECT nextval('tickets')") == [(1,)]
 
 
+@pytest.mark.guarantee("previews")
 @pytest.mark.long
 def test_the_server_never_commits_a_preview(server):
     with connect(f"{server.url}/previewed", password=PASSWORD, ca=str(server.ca)) as client:

@@ -73,6 +73,7 @@ def test_a_reviewed_copy_is_one_commit_and_ignores_other_namespaces(copy, prod):
     assert (len(history()), ask("./prod", "GET currency")) == (before + 1, [("currency", "CHF")])
 
 
+@pytest.mark.guarantee("previews")
 @pytest.mark.parametrize(
     ("hotfix", "words"),
     [
@@ -301,6 +302,7 @@ def test_bad_options_are_refused(copy, prod, more):
     assert (code, "--if-revision" in said) == (1, True)
 
 
+@pytest.mark.guarantee("previews")
 @pytest.mark.long
 @pytest.mark.parametrize(("hotfix", "key"), [("UPDATE switch true", "switch"), ("PUT zone 1", "zone")])
 def test_a_change_just_before_the_commit_is_not_lost(copy, server, monkeypatch, hotfix, key):
@@ -334,6 +336,7 @@ def stages(copy):
     ask("./prod", "PUT 'web/a' 0, 'web/old' 0, 'web/same' 1, 'web_x' 0, 'api/a' 0")
 
 
+@pytest.mark.guarantee("previews")
 @pytest.mark.parametrize(
     "change",
     [

@@ -42,6 +42,7 @@ def newest(con):
     return con.execute("SHOW HISTORY LIMIT 1").fetchall()
 
 
+@pytest.mark.guarantee("undo")
 def test_scripts_are_undone_one_by_one_with_their_data(folder, con):
     kvql.migrate(folder, con)
     con.execute("PUT other 1")
@@ -65,6 +66,7 @@ def test_the_script_that_ran_last_is_undone_even_without_its_file(folder, con):
     assert kvql.migrate(folder, con, undo=True) == ["000_late.kvql"] and len(users(con)) == 2
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize(
     ("later", "sqlstate", "reason"),
     [

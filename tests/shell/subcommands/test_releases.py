@@ -86,6 +86,7 @@ def test_a_dry_run_creates_nothing(copy):
     assert (code, "INSERT\tmain\tapp.rows" in rows, os.listdir()) == (0, True, ["a.json"])
 
 
+@pytest.mark.guarantee("atomicity")
 @pytest.mark.parametrize(
     ("name", "text"),
     [
@@ -159,6 +160,7 @@ def test_another_writer_makes_the_copy_compare_again(copy, monkeypatch, conflict
     assert ask("./prod", "SHOW DATA") == [("a", 2), ("b", 1)]
 
 
+@pytest.mark.guarantee("atomicity")
 @pytest.mark.long
 def test_a_replica_never_shows_half_of_a_release(copy, server, monkeypatch):
     monkeypatch.setenv("KVQL_PASSWORD", PASSWORD)

@@ -112,6 +112,7 @@ WRONG = [
 ]
 
 
+@pytest.mark.guarantee("imports-and-exports")
 @pytest.mark.parametrize(("form", "content", "start"), WRONG, ids=range(len(WRONG)))
 def test_a_wrong_file_writes_nothing(load, form, content, start):
     assert load.fails(content, f"FORMAT {form}").startswith(start)

@@ -44,6 +44,7 @@ def texts():
     return ["", *PIECES, *["".join(rng.choices(PIECES, k=rng.randint(2, 6))) for _ in range(200)]]
 
 
+@pytest.mark.guarantee("imports-and-exports")
 @pytest.mark.filterwarnings("ignore::kvql.errors.ResultWarning")
 @pytest.mark.parametrize("form", READERS)
 def test_odd_texts_survive(load, form):

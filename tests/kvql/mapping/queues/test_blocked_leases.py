@@ -55,6 +55,7 @@ def prolong_grace_period(monkeypatch):
     return renewed
 
 
+@pytest.mark.guarantee("queues")
 @pytest.mark.long
 @pytest.mark.parametrize("taker", ["thread", "fast path", "waiting thread", "task", "waiting task"])
 def test_a_renewal_goes_before_a_take_that_has_waited_longer(tmp_path, without_syncs, monkeypatch, taker):

@@ -137,6 +137,7 @@ def test_a_warm_queue_plans_nothing_even_if_it_is_empty(mail, monkeypatch):
         assert mail.take() is None
 
 
+@pytest.mark.guarantee("queues")
 def test_a_late_worker_commits_nothing(store, mail):
     mail.push(1)
     late = mail.take()

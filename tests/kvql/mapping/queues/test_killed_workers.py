@@ -5,6 +5,7 @@ import pytest
 from tests.soak import jobs
 
 
+@pytest.mark.guarantee("queues")
 @pytest.mark.long
 @pytest.mark.parametrize("place", ["folder", "server"])
 def test_each_job_changes_the_data_once(place, tmp_path):

@@ -43,6 +43,7 @@ def sqlstate_of(function, *arguments):
     return caught.value.sqlstate
 
 
+@pytest.mark.guarantee("queues")
 @pytest.mark.long
 def test_workers_outlive_a_long_write(tmp_path, short_lock_waits, caplog):
     def take_next():

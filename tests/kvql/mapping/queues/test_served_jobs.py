@@ -100,6 +100,7 @@ def test_write_is_enough_and_its_loss_ends_a_wait(server, store, admin, threads,
         assert {one.exception(30).sqlstate for one in waiters} <= {"3F000", "42501"}
 
 
+@pytest.mark.guarantee("queues")
 def test_a_lost_reply_costs_no_job(server, admin, threads):
     large = "j" * 100_000
     with closing(Proxy(server.port)) as proxy, opened(server, port=proxy.port) as store:

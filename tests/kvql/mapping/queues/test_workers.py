@@ -145,6 +145,7 @@ def test_asyncio(place, caplog):
     asyncio.run(main())
 
 
+@pytest.mark.guarantee("queues")
 @on_a_server
 def test_loops_wait_out_an_outage(server, place, mail, threads, monkeypatch, caplog):
     async def main():
@@ -192,6 +193,7 @@ def test_a_revoked_privilege_ends_the_loop_with_its_error(server, store, mail, t
         assert isinstance(loop.exception(WAIT_S), kvql.ProgrammingError)
 
 
+@pytest.mark.guarantee("queues")
 def test_each_way_to_use_the_last_attempt_is_logged_once_and_recorded(store, mail, caplog):
     mail.push("retried", max_tries=2)
     mail.take().retry(error="busy")

@@ -79,6 +79,7 @@ def judge_after(folder: Path, confirmed: list[str], unknown: str | None) -> None
         assert server.stop() == 0
 
 
+@pytest.mark.guarantee("disk-errors")
 @pytest.mark.long
 @needs_strace
 @pytest.mark.parametrize(
@@ -119,6 +120,7 @@ def test_a_server_without_its_lock_exits(folder: Path) -> None:
     assert second.stop() == 0
 
 
+@pytest.mark.guarantee("disk-errors")
 @pytest.mark.long
 @pytest.mark.parametrize("mode", ["interval", "checkpoint"])
 def test_a_log_that_fails_in_the_background_stops_the_server(mode: Any) -> None:
@@ -168,6 +170,7 @@ async def test_the_maintenance_does_not_wait_for_reports_of_gateways(monkeypatch
                 task.cancel()
 
 
+@pytest.mark.guarantee("durability")
 @pytest.mark.long
 @needs_strace
 def test_unsynced_pairs_are_invisible_during_a_slow_sync(folder: Path) -> None:
@@ -298,6 +301,7 @@ async def test_a_query_sends_nothing_before_its_pairs_are_on_the_disk(
         assert first.result().rows_header.names == ["key", "sum"]
 
 
+@pytest.mark.guarantee("full-disk")
 @pytest.mark.long
 @needs_strace
 def test_a_full_disk_refuses_only_writes(folder: Path) -> None:
@@ -316,6 +320,7 @@ def test_a_full_disk_refuses_only_writes(folder: Path) -> None:
     judge_after(folder, sorted(there - {"first"}), None)
 
 
+@pytest.mark.guarantee("full-disk")
 @pytest.mark.long
 @needs_strace
 def test_a_checkpoint_without_space_is_logged_and_repeated(folder: Path) -> None:
@@ -339,6 +344,7 @@ def test_a_checkpoint_without_space_is_logged_and_repeated(folder: Path) -> None
     judge_after(folder, confirmed, None)
 
 
+@pytest.mark.guarantee("disk-errors")
 @pytest.mark.long
 @needs_strace
 @pytest.mark.parametrize("which", ["log", "checkpoint", "MANIFEST"])
@@ -393,6 +399,7 @@ def test_an_unreadable_file_refuses_the_start_and_is_kept(folder: Path, which: s
     judge_after(folder, [], None)
 
 
+@pytest.mark.guarantee("full-disk")
 @pytest.mark.long
 @needs_strace
 def test_no_space_at_the_start(folder: Path) -> None:
@@ -437,6 +444,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["umount", "-l", str(path)], check=True)
 
 
+@pytest.mark.guarantee("full-disk")
 @pytest.mark.long
 def test_a_disk_that_fills_up(small_disk: Path) -> None:
     """Fill the disk with the log and checkpoints. After another file is deleted, writes must work without a restart."""

@@ -44,6 +44,7 @@ def server(small_disk, tmp_path):
         made.stop()
 
 
+@pytest.mark.guarantee("full-disk")
 @pytest.mark.parametrize("removal", ["DELETE FROM big", "DROP TABLE big", "DROP NAMESPACE big PURGE"])
 def test_a_disk_that_another_file_has_filled_can_be_freed(server, small_disk, removal):
     server.stop()
@@ -63,6 +64,7 @@ def test_a_dropped_table_gives_way_only_when_the_disk_is_full(server, small_disk
     assert "the disk is full: removing dropped namespace big (owned by admin) early" in server.logs[-1].read_text()
 
 
+@pytest.mark.guarantee("full-disk")
 async def test_pipelined_deletes_do_not_store_their_rows_in_the_spare_space(server, small_disk):
     fill_with_another_file(small_disk)
     connection = await kvql.aio.connect(f"{server.url}/big", password=PASSWORD, ca=str(server.ca), autocommit=True)

@@ -22,6 +22,7 @@ from tests.server.engines.fake_disk import Disk
 from tests.servers import wait_until
 
 
+@pytest.mark.guarantee("disk-errors")
 def test_a_failed_sync_stops_the_store() -> None:
     disk = Disk()
     engine = on_a_layer(as_server("/store", files=disk))
@@ -44,6 +45,7 @@ def test_a_failed_sync_stops_the_store() -> None:
     again.close_now()
 
 
+@pytest.mark.guarantee("disk-errors")
 @pytest.mark.parametrize("error", [MemoryError(), KeyboardInterrupt()])
 def test_any_other_error_of_a_write_stops_the_store(error: BaseException) -> None:
     """The failed write has lost its commits. Later writes would leave a gap in the log."""
@@ -63,6 +65,7 @@ def test_any_other_error_of_a_write_stops_the_store(error: BaseException) -> Non
     again.close_now()
 
 
+@pytest.mark.guarantee("disk-errors")
 @pytest.mark.parametrize("what", ["a commit", "a run of puts", "an expiry"])
 def test_a_partly_applied_commit_stops_the_store(what: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The log does not contain the commit, but later commits would depend on it."""
@@ -115,6 +118,7 @@ async def test_waiting_for_a_commit_fails_if_the_log_is_failing(monkeypatch: pyt
     engine.close_now()
 
 
+@pytest.mark.guarantee("disk-errors")
 @both_ways
 @pytest.mark.parametrize("mode", ["always", "interval", "checkpoint"])
 @pytest.mark.parametrize("before", [0, 3])
@@ -162,6 +166,7 @@ def test_durable_records_are_not_written_again() -> None:
     assert 4 * 300 < sizes[0] < 9 * 400 and sizes[1] == record.RECORD_EXTRA_BYTES
 
 
+@pytest.mark.guarantee("full-disk")
 @all_ways
 @pytest.mark.parametrize("mode", ["always", "interval"])
 def test_checkpoints_on_a_full_disk_leave_no_files(open_folder: Opener, mode: Any) -> None:

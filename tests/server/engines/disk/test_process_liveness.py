@@ -32,6 +32,7 @@ def holder(folder, *arguments):
     return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
 
+@pytest.mark.guarantee("shared-folders")
 @pytest.mark.long
 @pytest.mark.parametrize("process", ["0", "2000000000"], ids=["our process id", "an unused one"])
 def test_a_program_in_another_container(tmp_path, monkeypatch, process):

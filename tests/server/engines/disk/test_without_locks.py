@@ -28,6 +28,7 @@ def program(folder, *, notices, **options):
     return closing(connection)
 
 
+@pytest.mark.guarantee("shared-folders")
 @pytest.mark.parametrize("first_notices", [True, False])
 @pytest.mark.parametrize("second_notices", [True, False])
 def test_the_last_program_to_open_writes(tmp_path, no_locks, first_notices, second_notices):
@@ -44,6 +45,7 @@ def test_the_last_program_to_open_writes(tmp_path, no_locks, first_notices, seco
         assert reader.execute("SELECT key, value").fetchall() == [("a", 1), ("b", 2), ("c", 3)]
 
 
+@pytest.mark.guarantee("shared-folders")
 @pytest.mark.parametrize("change", ["longer", "shorter"])
 def test_nothing_is_appended_to_a_log_with_another_end(tmp_path, change):
     with closing(kvql.connect(tmp_path, autocommit=True)) as con:

@@ -77,6 +77,7 @@ async def test_a_second_server_is_refused_with_the_address_of_the_first() -> Non
     await opened(etcd).close()
 
 
+@pytest.mark.guarantee("etcd")
 async def test_a_replaced_leader_can_neither_write_nor_answer() -> None:
     etcd = FakeEtcd()
     old = opened(etcd)
@@ -133,6 +134,7 @@ async def test_a_leader_that_is_cut_off_from_etcd_stops(monkeypatch: pytest.Monk
     await engine.close()
 
 
+@pytest.mark.guarantee("etcd")
 async def test_nobody_takes_over_while_the_leader_may_still_answer() -> None:
     """A member of etcd that hung may end the lease too early."""
     etcd = FakeEtcd()
@@ -314,6 +316,7 @@ async def test_the_lease_is_renewed_even_if_the_size_of_etcd_is_unknown(
     await engine.close()
 
 
+@pytest.mark.guarantee("etcd")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(4, soak=10)))
 async def test_each_write_is_carried_out_once(seed: int) -> None:
@@ -331,6 +334,7 @@ async def test_each_write_is_carried_out_once(seed: int) -> None:
     leader.release()
 
 
+@pytest.mark.guarantee("etcd")
 @pytest.mark.long
 async def test_a_full_etcd_refuses_writes_and_the_store_opens_again() -> None:
     etcd = FakeEtcd()
@@ -354,6 +358,7 @@ async def test_a_full_etcd_refuses_writes_and_the_store_opens_again() -> None:
     await again.close()
 
 
+@pytest.mark.guarantee("etcd")
 @pytest.mark.long
 async def test_a_full_etcd_survives_checkpoints_and_restarts() -> None:
     """Clients go on writing while etcd is nearly full. It must never become quite full: then nobody could lead. The

@@ -59,6 +59,7 @@ def check_takeover(etcd, follower):
         engine.close_now()
 
 
+@pytest.mark.guarantee("etcd")
 @pytest.mark.parametrize("saves", [False, True], ids=["log", "checkpoint"])
 @pytest.mark.parametrize("again", [0, 1, 2, 3], ids=["gone", "shorter", "as long", "longer"])
 def test_a_standby_takes_over_the_restored_store(again, saves):
@@ -84,6 +85,7 @@ def test_a_standby_takes_over_the_restored_store(again, saves):
     check_takeover(etcd, follower)
 
 
+@pytest.mark.guarantee("etcd")
 @pytest.mark.parametrize("seed", range(enough(20, soak=400)))
 def test_a_snapshot_of_any_moment(seed):
     """The snapshot is taken, and the standby looks, between any two writes to etcd."""
@@ -145,6 +147,7 @@ def test_a_standby_that_starts_as_a_checkpoint_begins_misses_no_commit():
     check_takeover(etcd, follower)
 
 
+@pytest.mark.guarantee("etcd")
 @pytest.mark.parametrize("lost", [LOG, REST])
 @pytest.mark.parametrize("then", [LOG, REST, None])
 def test_a_leader_whose_write_is_gone_stops(lost, then):

@@ -38,6 +38,7 @@ def dumps(client: Any) -> dict[bytes, bytes]:
     return {key: client.dump(key) for key in client.keys("*")}
 
 
+@pytest.mark.guarantee("external-redis")
 @pytest.mark.parametrize("options", ["", "&values=text"])
 def test_a_copy_has_the_same_bytes_or_rejects_the_pair(store: Redis, tmp_path: Path, options: str) -> None:
     client = store.client()
@@ -198,6 +199,7 @@ def test_export_writes_no_escape(store: Redis, form: str) -> None:
     assert "\\x" not in Path(f"all.{form}").read_text(encoding="utf-8")
 
 
+@pytest.mark.guarantee("external-redis")
 @pytest.mark.parametrize(
     "statement",
     [

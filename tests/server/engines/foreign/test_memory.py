@@ -52,6 +52,7 @@ def fill(client: Any) -> dict[str, Any]:
     }  # fmt: skip
 
 
+@pytest.mark.guarantee("external-redis")
 @pytest.mark.parametrize(
     ("program", "rights"),
     [("redis-server", "+@all"), ("valkey-server", "+@all"), ("redis-server", "+@read +select -memory")],

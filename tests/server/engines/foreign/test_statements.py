@@ -85,6 +85,7 @@ FOLDERS = {path.parent.name for path in harness.scripts()} - {"declared", "index
 """All folders but those whose namespaces have fields, unique indexes or options, which a Redis does not have."""
 
 
+@pytest.mark.guarantee("external-redis")
 @pytest.mark.parametrize("folder", sorted(FOLDERS))
 def test_golden_statements(folder: str, store: Redis) -> None:
     for path in harness.scripts():

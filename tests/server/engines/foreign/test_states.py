@@ -114,6 +114,7 @@ def test_an_unknown_error_is_not_a_bug() -> None:
     assert (error.sqlstate, error.message) == ("58000", "redis refused a command: BUSYKEY something new")
 
 
+@pytest.mark.guarantee("external-redis")
 @PROGRAMS
 @pytest.mark.parametrize("rights", ["~* +@read +@string +eval", "%R~* %W~s* +@all"])
 def test_a_refused_command_leaves_all_pairs_unchanged(start: Start, program: str, rights: str) -> None:

@@ -34,6 +34,7 @@ def connection(store: Redis) -> Any:
         yield made
 
 
+@pytest.mark.guarantee("external-redis")
 def test_read_only_by_default(store: Redis, client: Any) -> None:
     client.set("a", 1)
     with store.connect(DATABASE) as connection:
@@ -126,6 +127,7 @@ def test_a_dry_run_reads_each_pair_once(client: Any, connection: Any) -> None:
     assert calls["cmdstat_pttl"] == 5_000 and calls["cmdstat_mget"] < 50 and "cmdstat_get" not in calls
 
 
+@pytest.mark.guarantee("external-redis")
 def test_batches_of_two_clients(store: Redis, client: Any) -> None:
     """Both change all pairs at once. A batch that conflicts is read again, and changes each of its pairs once."""
     client.mset(dict.fromkeys([f"k{number}" for number in range(1_000)], 0))
@@ -158,6 +160,7 @@ STATEMENTS = [
 ]  # fmt: skip
 
 
+@pytest.mark.guarantee("external-redis")
 def test_no_statement_changes_a_type_or_another_pair(client: Any, connection: Any) -> None:
     """Run random statements on keys of all types, and compare the keys that they do not name."""
     chance = random.Random(20)
@@ -189,6 +192,7 @@ def count(url: str, times: int, done: Any) -> None:
             done.value += 1
 
 
+@pytest.mark.guarantee("external-redis")
 def test_writers_and_a_crash_lose_no_update(store: Redis, client: Any) -> None:
     client.set("counter", 0)
     client.hset("h", "n", 0)

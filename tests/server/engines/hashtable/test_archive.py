@@ -193,6 +193,7 @@ def churn(engine: Any, rounds: int, namespace: str = "a") -> int:
     return revision
 
 
+@pytest.mark.guarantee("retention")
 @both_ways
 def test_a_busy_namespace_loses_its_own_history_first(
     open_folder: Opener, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
@@ -231,6 +232,7 @@ def test_a_limit_of_the_namespace_takes_the_place_of_the_budget(
     assert 2 * MIB < len(history_bytes(tmp_path)) <= 3 * MIB
 
 
+@pytest.mark.guarantee("retention")
 @both_ways
 @pytest.mark.parametrize("is_quota", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_history_gives_way_before_a_write_fails(

@@ -60,6 +60,7 @@ thread.join()
 """
 
 
+@pytest.mark.guarantee("progress")
 @pytest.mark.long
 @pytest.mark.parametrize("end", ["trimmed", "deleted", "crumbled", "replaced"])
 def test_a_long_chain_of_states_is_freed_without_recursion(end: str, tmp_path: Path) -> None:

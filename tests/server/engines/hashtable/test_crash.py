@@ -122,11 +122,13 @@ def lives(open_folder: Opener, seed: int, count: int) -> Iterator[tuple[Disk, di
         yield disk, states, confirmed
 
 
+@pytest.mark.guarantee("atomicity")
 @seeds(150, quick=3, openers=ALL)
 def test_power_loss(open_folder: Opener, seed: int) -> None:
     assert len(list(lives(open_folder, seed, 6))) == 6
 
 
+@pytest.mark.guarantee("disk-errors")
 @seeds(enough(15, soak=40), quick=3, openers=ALL)
 def test_any_call_may_fail(open_folder: Opener, seed: int) -> None:
     """Let one call fail with EIO, ENOSPC or a short write.
@@ -157,6 +159,7 @@ def test_any_call_may_fail(open_folder: Opener, seed: int) -> None:
         disk = disk.crashed(rng) if rng.random() < 0.5 else disk.killed()
 
 
+@pytest.mark.guarantee("full-disk")
 @both_ways
 def test_commits_fail_while_the_disk_is_full_and_work_again_afterwards(open_folder: Opener) -> None:
     disk = Disk()
@@ -198,6 +201,7 @@ def test_a_commit_fails_if_the_disk_cannot_reserve_space(open_folder: Opener, mo
     engine.close_now()
 
 
+@pytest.mark.guarantee("commit-order")
 @seeds(10, quick=4)
 @pytest.mark.parametrize("mode", ["interval", "checkpoint"])
 def test_a_revision_is_never_used_twice(open_folder: Opener, mode: Any, seed: int) -> None:
@@ -218,6 +222,7 @@ def test_a_revision_is_never_used_twice(open_folder: Opener, mode: Any, seed: in
         disk = disk.crashed(rng)
 
 
+@pytest.mark.guarantee("commit-order")
 @both_ways
 def test_an_opening_without_commits_reuses_no_revision(open_folder: Opener) -> None:
     """A crash makes an opening skip revisions. If that opening commits nothing, only its closing records the skip."""
@@ -236,6 +241,7 @@ def test_an_opening_without_commits_reuses_no_revision(open_folder: Opener) -> N
         disk = disk.killed()
 
 
+@pytest.mark.guarantee("durability")
 @seeds(enough(8, soak=20), quick=4)
 def test_pairs_read_after_a_kill_survive_a_power_loss(open_folder: Opener, seed: int) -> None:
     """The process dies between write and sync. The next one must sync what it reads before it serves it."""
@@ -255,6 +261,7 @@ def test_pairs_read_after_a_kill_survive_a_power_loss(open_folder: Opener, seed:
     abandon(engine)
 
 
+@pytest.mark.guarantee("crash-recovery")
 @both_ways
 def test_the_first_sector_of_a_write_may_be_lost(open_folder: Opener) -> None:
     """If a write begins near the end of a sector, a lost sector leaves fewer zeros than a record's header has bytes."""
@@ -279,6 +286,7 @@ def test_the_first_sector_of_a_write_may_be_lost(open_folder: Opener) -> None:
     again.close_now()
 
 
+@pytest.mark.guarantee("crash-recovery")
 @both_ways
 def test_a_value_that_looks_like_a_record_in_a_torn_write(open_folder: Opener) -> None:
     """The fake record claims that everything before it was durable. Users must not be able to block a start like
@@ -324,6 +332,7 @@ def test_values_that_look_like_records_or_lost_sectors_are_kept(open_folder: Ope
         again.close_now()
 
 
+@pytest.mark.guarantee("crash-recovery")
 @both_ways
 @pytest.mark.parametrize("mode", ["interval", "checkpoint"])
 def test_a_power_loss_while_the_store_is_closed(open_folder: Opener, mode: Any) -> None:
@@ -342,6 +351,7 @@ def test_a_power_loss_while_the_store_is_closed(open_folder: Opener, mode: Any) 
     again.close_now()
 
 
+@pytest.mark.guarantee("crash-recovery")
 @both_ways
 @pytest.mark.parametrize("then", ["always", "interval"])
 def test_a_torn_write_after_skipped_revisions(open_folder: Opener, then: Any) -> None:
@@ -364,6 +374,7 @@ def test_a_torn_write_after_skipped_revisions(open_folder: Opener, then: Any) ->
     again.close_now()
 
 
+@pytest.mark.guarantee("durability")
 @only_checkpoints
 def test_a_checkpoint_is_read_back(open_folder: Opener) -> None:
     """The disk stores other bytes than it was given. The old checkpoint and the log must stay."""
@@ -387,6 +398,7 @@ def test_a_checkpoint_is_read_back(open_folder: Opener) -> None:
     again.close_now()
 
 
+@pytest.mark.guarantee("durability")
 @both_ways
 @pytest.mark.parametrize("job", ["save", "merge"])
 def test_a_layer_is_read_back(open_folder: Opener, job: str) -> None:
@@ -416,6 +428,7 @@ def test_a_layer_is_read_back(open_folder: Opener, job: str) -> None:
     again.close_now()
 
 
+@pytest.mark.guarantee("corruption")
 @both_ways
 def test_the_copy_of_a_damaged_end_is_durable(open_folder: Opener) -> None:
     disk = Disk()

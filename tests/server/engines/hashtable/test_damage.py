@@ -50,6 +50,7 @@ def stored_bytes(folder):
     return {path.name: path.read_bytes() for path in folder.iterdir() if path.name != "SHARED"}
 
 
+@pytest.mark.guarantee("atomicity")
 @pytest.mark.long
 def test_the_tail_cut_at_every_byte_of_the_last_three_records(store: Path) -> None:
     log = log_of(store)
@@ -85,6 +86,7 @@ def test_zeros_at_the_end_are_a_clean_end(open_folder: Opener, store: Path) -> N
     engine.close_now()
 
 
+@pytest.mark.guarantee("corruption")
 @pytest.mark.long
 def test_a_changed_byte_before_whole_records_is_refused(store: Path) -> None:
     log = log_of(store)
@@ -113,6 +115,7 @@ def test_zeros_before_whole_records_are_refused(open_folder: Opener, store: Path
         open_folder(store)
 
 
+@pytest.mark.guarantee("corruption")
 @both_ways
 @pytest.mark.parametrize("padding", [32, 600, 5000])
 def test_damage_in_a_write_of_many_commits(open_folder: Opener, padding: int) -> None:
@@ -142,6 +145,7 @@ def test_damage_in_a_write_of_many_commits(open_folder: Opener, padding: int) ->
             abandon(again)
 
 
+@pytest.mark.guarantee("corruption")
 @pytest.mark.long
 @only_checkpoints
 @pytest.mark.parametrize("kind", ["flip", "cut", "longer"])
@@ -161,6 +165,7 @@ def test_a_damaged_checkpoint_is_refused_whole(open_folder: Opener, store: Path,
             open_folder(store)
 
 
+@pytest.mark.guarantee("disk-errors")
 @all_ways
 def test_files_that_are_missing_empty_or_foreign(open_folder: Opener, store: Path) -> None:
     log, manifest, saved = log_of(store), store / "MANIFEST", saved_file(store)
@@ -194,6 +199,7 @@ def test_a_segment_of_another_store_is_refused(open_folder: Opener, store: Path,
         open_folder(store)
 
 
+@pytest.mark.guarantee("disk-errors")
 @all_ways
 def test_an_older_copy_over_a_newer_checkpoint_is_refused(open_folder: Opener, tmp_path: Path) -> None:
     """The newest segment is empty. Only the checkpoint shows that the copied files are older."""
@@ -251,6 +257,7 @@ def test_a_newer_format_is_refused(open_folder: Opener, store: Path) -> None:
         open_folder(store)
 
 
+@pytest.mark.guarantee("erasure")
 @all_ways
 def test_deleted_and_replaced_bytes_leave_the_disk_at_the_checkpoint(open_folder: Opener, tmp_path: Path) -> None:
     clock = ManualClock()
@@ -274,6 +281,7 @@ def test_deleted_and_replaced_bytes_leave_the_disk_at_the_checkpoint(open_folder
     engine.close_now()
 
 
+@pytest.mark.guarantee("exclusive-access")
 def test_only_one_process_can_open_a_folder(tmp_path: Path) -> None:
     engine = on_a_layer(as_server(tmp_path))
     with pytest.raises(base.Locked, match=f"in use by process {os.getpid()}"):
@@ -285,6 +293,7 @@ def test_only_one_process_can_open_a_folder(tmp_path: Path) -> None:
     as_server(tmp_path).close_now()
 
 
+@pytest.mark.guarantee("exclusive-access")
 @pytest.mark.parametrize("replaced", [False, True])
 def test_a_store_without_its_lock_stops_writing(tmp_path: Path, replaced: bool) -> None:
     """An operator deletes or replaces the lock file and starts a second server. The first one must stop writing."""
@@ -475,6 +484,7 @@ def test_a_run_of_puts_over_existing_keys_is_refused(tmp_path: Path) -> None:
     assert not refused(engine, record.PUTS, payload, 2, "or existing key")
 
 
+@pytest.mark.guarantee("disk-errors")
 @both_ways
 def test_a_segment_that_lost_all_its_records(open_folder: Opener, tmp_path: Path) -> None:
     """A segment that is cut after its header looks empty. Only the next segment shows that records are missing."""

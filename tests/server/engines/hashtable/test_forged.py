@@ -12,6 +12,7 @@ from tests.server.engines.damage import Store, photos_of, stores
 from tests.server.engines.forged import forge
 
 
+@pytest.mark.guarantee("corruption")
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("open_folder", "mode"), [case(as_program, "always"), case(as_server, "interval"), case(with_checkpoints, "always")]

@@ -52,6 +52,7 @@ def opened(open_folder: Opener, folder: Path, seed: int) -> tuple[ManualClock, H
     return clock, engine, RandomStore(engine, clock, seed)
 
 
+@pytest.mark.guarantee("time-travel")
 @seeds(4, quick=1, openers=ALL)
 async def test_every_revision_can_be_read_after_openings(open_folder: Opener, tmp_path: Path, seed: int) -> None:
     clock, engine, store = opened(open_folder, tmp_path, seed)
@@ -69,6 +70,7 @@ async def test_every_revision_can_be_read_after_openings(open_folder: Opener, tm
     engine.close_now()
 
 
+@pytest.mark.guarantee("time-travel", "watches")
 @seeds(3, quick=2, openers=ALL)
 async def test_a_watch_resumes_after_a_restart(open_folder: Opener, tmp_path: Path, seed: int) -> None:
     """Watch from every revision. The files do not contain first puts; they are found in the tables."""
@@ -218,6 +220,7 @@ async def test_a_table_that_was_truncated_whole(open_folder: Opener, tmp_path: P
     engine.close_now()
 
 
+@pytest.mark.guarantee("erasure")
 @both_formats
 async def test_old_values_leave_the_disk_when_their_history_ends(open_folder: Opener, tmp_path: Path) -> None:
     clock = ManualClock()

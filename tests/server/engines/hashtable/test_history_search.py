@@ -21,6 +21,7 @@ from tests.server.engines.steps import HAS_STRACE, NO_STRACE, ROOT, STRACE, Step
 pytestmark = [pytest.mark.long, pytest.mark.skipif(not HAS_STRACE, reason=NO_STRACE)]
 
 
+@pytest.mark.guarantee("durability")
 @seeds(enough(1, soak=2), quick=0)
 def test_kills_at_random_system_calls(open_folder: Opener, seed: int) -> None:
     rng = random.Random(seed)
@@ -31,6 +32,7 @@ def test_kills_at_random_system_calls(open_folder: Opener, seed: int) -> None:
     print(f"{len(chosen)} of {len(steps.kills)} system calls, recovered at revisions {sorted(set(reached))}")
 
 
+@pytest.mark.guarantee("durability")
 @both_ways
 def test_the_order_of_the_system_calls(open_folder: Opener, tmp_path: Path) -> None:
     """Data must be synced before it is confirmed, and a name before anything depends on it."""

@@ -243,6 +243,7 @@ def disagree(open_folder: Opener, seed: int, *, unique: bool = False) -> None:
         asyncio.run(run(Both(open_folder, random.Random(seed))))
 
 
+@pytest.mark.guarantee("atomicity")
 @pytest.mark.long
 @seeds(enough(4, soak=12), quick=1)
 def test_others_never_see_a_part_of_it(open_folder: Opener, seed: int) -> None:
@@ -254,6 +255,7 @@ def test_a_unique_index_meanwhile(open_folder: Opener, seed: int) -> None:
     disagree(open_folder, seed, unique=True)
 
 
+@pytest.mark.guarantee("atomicity")
 async def test_cancelling_never_leaves_a_part(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wal, "PAGE_WRITES", 2)
     engine = as_server("/store", files=Disk())

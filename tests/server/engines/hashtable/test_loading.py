@@ -50,6 +50,7 @@ def query(store, text):
         return con.execute(text).fetchall()
 
 
+@pytest.mark.guarantee("bounded-memory")
 def test_small_reads_of_a_large_table_fill_only_a_bounded_cache(store, tables, table):
     for number in range(COUNT):
         assert store[key(number)]["n"] == number
@@ -130,6 +131,7 @@ def test_large_searches_load_a_large_index(store, table, monkeypatch):
     assert len(index.entries.page("", None, COUNT)) == COUNT - 12
 
 
+@pytest.mark.guarantee("bounded-memory")
 @pytest.mark.parametrize("seed", range(3))
 def test_a_load_keeps_the_writes_and_saves_between_its_pages(store, tables, table, seed):
     rng = random.Random(seed)

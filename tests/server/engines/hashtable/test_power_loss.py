@@ -23,18 +23,21 @@ STATES_MIN = 1_700
 """The fewest disk states that each workload must give."""
 
 
+@pytest.mark.guarantee("durability", "atomicity", "crash-recovery", "commit-order", "time-travel")
 @pytest.mark.long
 @pytest.mark.parametrize(("open_folder", "seed", "mode"), WORKLOADS)
 def test_every_state_that_a_crash_can_leave(open_folder: Opener, seed: int, mode: SyncMode) -> None:
     check_reach(explore(open_folder, seed, mode, STEPS), has_layers=True)
 
 
+@pytest.mark.guarantee("durability")
 @pytest.mark.long
 @pytest.mark.parametrize("open_folder", [*enough([], soak=[as_program]), case(with_checkpoints)])
 def test_every_state_with_another_mode_at_each_opening(open_folder: Opener) -> None:
     check_reach(explore(open_folder, 3, None, STEPS), has_layers=open_folder is as_program)
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.long
 def test_every_state_while_a_server_saves_beside_commits() -> None:
     check_reach(explore(as_server, 3, "always", 21, busy=True), has_layers=True)

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.folders import Opener, with_checkpoints
 from tests.openers import ALL, seeds
 from tests.server.engines.damage import harm
 
 
+@pytest.mark.guarantee("disk-errors", "corruption")
 @seeds(3, quick=0, openers=ALL)
 def test_damage_is_refused_or_cut_off_but_never_served(open_folder: Opener, seed: int) -> None:
     counts = harm(open_folder, seed, 1350)

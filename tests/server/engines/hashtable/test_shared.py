@@ -184,6 +184,7 @@ class Programs:
                 assert set(counts.values()) <= {BULK_KEYS}, "a bulk commit is there in part"
 
 
+@pytest.mark.guarantee("shared-folders")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 30))])
 def test_kills_failures_and_power_losses(seed: int, tmp_path: Path) -> None:
@@ -239,6 +240,7 @@ def make_room(programs: Programs, heir: HashTableEngine) -> None:
 AFTERWARDS = (take_over, read_alone, read_beside, leave, make_room)
 
 
+@pytest.mark.guarantee("atomicity")
 @pytest.mark.parametrize(
     "afterwards", [pytest.param(each, marks=() if each is read_alone else pytest.mark.long) for each in AFTERWARDS]
 )

@@ -76,6 +76,7 @@ class Mixed(Programs):
         self.losses += not self.shown <= keys(engine)
 
 
+@pytest.mark.guarantee("durability")
 @pytest.mark.long
 def test_kills_failures_and_power_losses(tmp_path):
     losses = 0

@@ -59,6 +59,7 @@ def untidy() -> Iterator[Untidy]:
     made.engine.close_now()
 
 
+@pytest.mark.guarantee("progress")
 async def test_expired_pairs(untidy: Untidy) -> None:
     due = untidy.clock.now() + 1_000_000
     await untidy.engine.commit_many([Transaction((), [Put("a", f"k{n}", n, due) for n in range(PAIRS)])])
@@ -66,6 +67,7 @@ async def test_expired_pairs(untidy: Untidy) -> None:
     assert untidy.largest_step(lambda: untidy.store.pairs) == EXPIRE_STEP
 
 
+@pytest.mark.guarantee("progress")
 @pytest.mark.long
 async def test_old_changes(untidy: Untidy) -> None:
     await untidy.fill()
@@ -87,6 +89,7 @@ async def test_old_changes_are_freed_slowly_while_a_query_runs(untidy: Untidy) -
     assert before - untidy.changes() == (FEW_STEPS + UPKEEP_STEPS) * FORGET_STEP
 
 
+@pytest.mark.guarantee("progress")
 async def test_old_values(untidy: Untidy) -> None:
     await untidy.fill()
     old, new = untidy.engine.snapshot(), untidy.engine.snapshot()
@@ -96,6 +99,7 @@ async def test_old_values(untidy: Untidy) -> None:
     assert untidy.largest_step(lambda: len(untidy.store.readers._superseded)) == FREE_STEP
 
 
+@pytest.mark.guarantee("progress")
 async def test_truncated_pairs(untidy: Untidy) -> None:
     await untidy.fill()
     untidy.engine.keep_history("a", 0, 0)

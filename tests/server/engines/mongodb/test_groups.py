@@ -178,6 +178,7 @@ def server(mongodb, tmp_path_factory):
     assert "Traceback" not in started.logs[0].read_text()
 
 
+@pytest.mark.guarantee("mongodb")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(1, soak=4)))
 def test_a_script_in_mongodb(server, seed):

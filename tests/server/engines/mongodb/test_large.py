@@ -17,6 +17,7 @@ PAIRS = 5 * CAP_BYTES // VALUE_BYTES + 1
 pytestmark = [pytest.mark.long, pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")]
 
 
+@pytest.mark.guarantee("mongodb")
 @pytest.mark.timeout(900)
 @pytest.mark.skipif(not IN_SOAK, reason="it takes minutes; run: make soak ONLY=on-mongodb")
 def test_a_large_store_in_mongodb(mongodb, tmp_path):

@@ -70,6 +70,7 @@ async def cluster():
         await executor.engine.close()
 
 
+@pytest.mark.guarantee("mongodb")
 @pytest.mark.parametrize("lock", [f"BEGIN; {ROW.format(1)}", "BEGIN; LOCK TABLE t", "BEGIN IMMEDIATE"])
 async def test_no_two_hold_a_lock_while_calls_get_lost(cluster, lock):
     cluster.faults.calls = cluster.faults.answers = 0.03

@@ -65,6 +65,7 @@ async def stale(opened):
     return mongo, backup, one
 
 
+@pytest.mark.guarantee("mongodb")
 @pytest.mark.parametrize("later", [0, 1, 3], ids=["gone", "different", "overtaken"])
 @pytest.mark.parametrize("step", ["read", "commit", "apply", "close"])
 async def test_a_server_whose_record_is_gone_writes_nothing(opened, monkeypatch, later, step):
@@ -99,6 +100,7 @@ async def test_a_write_is_not_repeated_on_older_data(opened, monkeypatch):
     assert await values(await opened(mongo)) == {"k": 1}
 
 
+@pytest.mark.guarantee("mongodb")
 @pytest.mark.parametrize(("behind_s", "text"), [(7200, "ahead of"), (30, "ahead of"), (-7200, "behind")])
 async def test_a_wrong_clock_opens_no_store(opened, behind_s, text):
     mongo = FakeMongo()
@@ -110,6 +112,7 @@ async def test_a_wrong_clock_opens_no_store(opened, behind_s, text):
     assert await commit(await opened(mongo), Put("a", "k", 1)) == 1
 
 
+@pytest.mark.guarantee("mongodb")
 async def test_a_clock_that_jumps_stops_its_server(opened, monkeypatch):
     one = await opened(mongo := FakeMongo())
     await commit(one, Put("a", "k", 1, one.log.clock.now() + 3600 * 10**6))
@@ -122,6 +125,7 @@ async def test_a_clock_that_jumps_stops_its_server(opened, monkeypatch):
     assert "ahead of MongoDB's" in one.failed and await values(await opened(mongo)) == {"k": 1}
 
 
+@pytest.mark.guarantee("mongodb")
 async def test_an_election_is_no_lost_network(opened, monkeypatch):
     async def probes(count):
         for _ in range(count):
@@ -188,6 +192,7 @@ async def check_a_restore(opened, url, database, name):
     restore(database, backup)
 
 
+@pytest.mark.guarantee("mongodb")
 @real
 @pytest.mark.parametrize("name", ["log", "pairs", "history", "store"])
 async def test_a_collection_that_is_restored_is_not_touched(opened, mongodb, monkeypatch, name):
@@ -214,6 +219,7 @@ async def test_records_that_vanish_or_change_are_noticed(opened, mongodb, monkey
             await other.current()
 
 
+@pytest.mark.guarantee("mongodb")
 @real
 @pytest.mark.parametrize("later", [0, 1, 3], ids=["gone", "different", "overtaken"])
 async def test_a_record_is_appended_only_after_the_one_in_memory(opened, mongodb, monkeypatch, later):
@@ -233,6 +239,7 @@ async def test_a_record_is_appended_only_after_the_one_in_memory(opened, mongodb
         assert await values(await opened(url)) == {"k": 1}
 
 
+@pytest.mark.guarantee("mongodb")
 @real
 @pytest.mark.timeout(400)
 async def test_a_write_that_waits_for_mongodb_does_not_reach_its_older_files(opened, tmp_path, monkeypatch):

@@ -98,6 +98,7 @@ async def work(engines, seed, rounds):
 LOSSY = Faults(0.03, 0.03, 0.03, 0.001)
 
 
+@pytest.mark.guarantee("mongodb")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(1, soak=3)))
 async def test_nothing_is_lost_or_doubled(three, seed):
@@ -105,6 +106,7 @@ async def test_nothing_is_lost_or_doubled(three, seed):
     await work(engines, seed, 12)
 
 
+@pytest.mark.guarantee("mongodb")
 async def test_a_late_copy_of_a_refused_group_cannot_land(three):
     """A claim refuses the group while a silent sequencer has a copy. The copy arrives after the claim has ended."""
     mongo, (first, second, _) = await three()

@@ -87,6 +87,7 @@ def document(rng, odd):
     return f'{{"city": "{rng.choice(["Ulm", "Bonn", "Kiel", "𝄞"])}", "total": {rng.randrange(50)}{rare}}}'
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.long
 @pytest.mark.parametrize(("seed", "odd"), enough([(2, 0.02)], soak=[(1, 0), (2, 0.02), (3, 0.2)]))
 async def test_random_queries(sessions, seed, odd, monkeypatch):
@@ -228,6 +229,7 @@ async def test_columns_change_without_their_rows(sessions, compare):
     await compare("UPDATE t SET mail = 'm20' WHERE id = 21", "23505")
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.long
 async def test_a_dropped_column_is_erased_when_its_history_ends(sessions, compare):
     await compare(TABLE)
@@ -260,6 +262,7 @@ async def stored_bytes(database):
 UPDATES = "; ".join(f"UPDATE t SET a = a + 1 WHERE id <= {last}" for last in range(1, 8))
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("connect", "write"),

@@ -100,6 +100,7 @@ def post(client, path, authorization=BASIC, **body):
     return response.status, json.load(response)
 
 
+@pytest.mark.guarantee("stale-reads")
 @pytest.mark.parametrize(
     ("statement", "expected"),
     [
@@ -168,6 +169,7 @@ def test_the_http_port(servers, confirmations):
         assert query(bearer, "exact") == 401
 
 
+@pytest.mark.guarantee("stale-reads")
 def test_the_first_read_of_a_connection_is_exact(servers):
     query = "SELECT value FROM pages WHERE key LIKE 'first'"
     with servers[0].connect("pages") as writer:
@@ -224,6 +226,7 @@ def test_transactions_are_exact(servers):
             reader.execute("COMMIT")
 
 
+@pytest.mark.guarantee("stale-reads")
 def test_connections_see_each_others_writes(servers):
     one, other = connect_to_each(
         lambda: kvql.connect(url(servers, "pages"), autocommit=True, **login(servers)), servers
@@ -295,6 +298,7 @@ def test_one_caller_computes(servers):
     assert computed == [*range(10)]
 
 
+@pytest.mark.guarantee("stale-reads")
 def test_a_dict_never_decides_about_a_write_from_a_stale_read(servers):
     opened = kvql.open(url(servers[1:], "deciding"), **login(servers))
     with servers[0].connect("deciding") as other, opened:

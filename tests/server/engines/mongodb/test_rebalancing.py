@@ -40,6 +40,7 @@ def servers(mongodb, tmp_path, monkeypatch, request):
         yield first, home
 
 
+@pytest.mark.guarantee("mongodb")
 def test_connections_return_when_they_have_no_state(servers, monkeypatch):
     first, home = servers
     monkeypatch.setattr(reconnecting, "PROBE_MAX_S", 0.2)

@@ -22,6 +22,7 @@ from tests.server.here import serving
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.guarantee("mongodb")
 @pytest.mark.timeout(3600)
 async def test_rights_on_mongodb(mongodb, monkeypatch):
     url, read = mongodb.url(f"test{secrets.token_hex(4)}"), Pairs.of

@@ -20,6 +20,7 @@ NOTICED = {
 }
 
 
+@pytest.mark.guarantee("mongodb")
 @pytest.mark.timeout(600)
 def test_faults_lose_nothing(tmp_path):
     faults = [
@@ -33,6 +34,7 @@ def test_faults_lose_nothing(tmp_path):
         assert asyncio.run(Run(tmp_path, mongodb, 1, servers=2, pause_s=0.4).run(faults, 0)).startswith("4 faults")
 
 
+@pytest.mark.guarantee("mongodb")
 @pytest.mark.parametrize("planted", PLANTED)
 def test_a_planted_fault_is_noticed(planted, mongodb, tmp_path):
     run = Run(tmp_path, mongodb, 2 + [*PLANTED].index(planted), servers=2, pause_s=0.01, planted=planted)

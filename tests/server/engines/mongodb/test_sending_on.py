@@ -34,6 +34,7 @@ def record_who_stays(monkeypatch):
     return staying
 
 
+@pytest.mark.guarantee("mongodb")
 def test_clients_go_on_at_the_other_server(mongodb, tmp_path, monkeypatch):
     def address(*servers):
         return f"kvql://admin@{','.join(f'localhost:{server.port}' for server in servers)}/main"

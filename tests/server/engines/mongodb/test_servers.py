@@ -92,6 +92,7 @@ def test_a_revoked_right_ends_at_once(two, servers):
             next(watch)
 
 
+@pytest.mark.guarantee("mongodb")
 def test_logins_repeat_keys_and_the_method_for_servers(two, servers):
     credentials = grpc.ssl_channel_credentials(servers[0].ca.read_bytes())
     channels = [grpc.secure_channel(f"localhost:{server.port}", credentials) for server in servers]
@@ -135,6 +136,7 @@ def test_a_hot_counter_and_generated_keys(two, servers):
     assert rows(two[0], "GET n") == [("n", 60)] and rows(two[1], f"SELECT count(*) FROM {name}2") == [(60,)]
 
 
+@pytest.mark.guarantee("mongodb")
 def test_groups_of_writes_through_two_servers(two, servers):
     name = two[2]
     two[0].execute("PUT total 0")

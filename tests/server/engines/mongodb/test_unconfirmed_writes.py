@@ -41,6 +41,7 @@ def test_a_write_makes_no_confirmation(two, mongodb, statements):
         assert confirmations(write) == 0
 
 
+@pytest.mark.guarantee("mongodb")
 def test_values(two):
     one, other, name = two
     for _ in range(ROUNDS):
@@ -58,6 +59,7 @@ def test_values(two):
         one.execute("DELETE a, b")
 
 
+@pytest.mark.guarantee("mongodb")
 @pytest.mark.parametrize("lock", ["SELECT key FROM {} WHERE key = 'a' FOR UPDATE", "LOCK TABLE {}"], ids=["row", "all"])
 def test_locks(two, lock):
     one, other, name = two
@@ -70,6 +72,7 @@ def test_locks(two, lock):
         assert one.get("a") == number
 
 
+@pytest.mark.guarantee("mongodb")
 def test_privileges_and_definitions(two, servers):
     one, _, name = two
     one.executescript(f"CREATE TABLE {name}t (id int PRIMARY KEY, n int); GRANT READ ON NAMESPACE {name}t TO other")
@@ -88,6 +91,7 @@ def test_privileges_and_definitions(two, servers):
             fails("42501", guest, insert, [-1])
 
 
+@pytest.mark.guarantee("mongodb")
 def test_quotas_and_eviction(two):
     one, other, name = two
     one.execute(f"ALTER NAMESPACE {name} SET (max_keys = 1)")

@@ -100,6 +100,7 @@ async def test_history_is_read_in_small_pages(store):
         assert {key async for page in one.snapshot().history("a", start, end) for key, _ in page} == keys
 
 
+@pytest.mark.guarantee("mongodb")
 async def test_a_server_that_slept_brings_nothing_back(store):
     one, sleeper = store.one, store.other
     await commit(sleeper, Put("a", "k", 1))

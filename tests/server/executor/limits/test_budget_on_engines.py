@@ -86,6 +86,7 @@ def key_count(admin):
     return admin.execute("SELECT count(*) FROM main").fetchone()[0]
 
 
+@pytest.mark.guarantee("write-budgets")
 def test_eight_sessions_share_one_budget(servers):
     with ExitStack() as stack:
         with servers[0].connect() as admin:
@@ -146,6 +147,7 @@ def test_large_commits_do_not_starve_a_larger_one(servers):
         assert admin.execute("SELECT unreviewed_rows FROM pg_user_budgets").fetchone() == (key_count(admin),)
 
 
+@pytest.mark.guarantee("privileges")
 def test_nologin_stops_every_session(servers):
     other = servers[-1]
     with ExitStack() as stack, servers[0].connect() as admin:

@@ -70,6 +70,7 @@ def test_commits_within_the_limit_succeed(ports, port):
         assert ports.run(port, text) is None, text
 
 
+@pytest.mark.guarantee("write-budgets")
 @pytest.mark.parametrize("engine", ["memory", "etcd", "mongodb"])
 def test_each_engine(server_of, engine):
     server = server_of(engine)
@@ -265,6 +266,7 @@ def test_a_preview_of_several_migrations_predicts_no_failure(admin, server, tmp_
     assert run_kvql(server, "migrate", tmp_path).returncode == 0
 
 
+@pytest.mark.guarantee("write-budgets")
 def test_a_copy_in_a_script_is_not_split_to_fit_the_limit(admin, server, monkeypatch):
     monkeypatch.setattr("kvql.parser.dumps.reader.ROWS_MAX", LIMIT // 2)
     rows = "".join(f"{number}\n" for number in range(10, 40))
@@ -276,6 +278,7 @@ def test_a_copy_in_a_script_is_not_split_to_fit_the_limit(admin, server, monkeyp
     assert state(admin) == before
 
 
+@pytest.mark.guarantee("write-budgets")
 def test_a_copy_that_is_too_large_for_a_transaction_is_split_only_within_the_limit(tmp_path, monkeypatch):
     monkeypatch.setattr("kvql.parser.dumps.reader.ROWS_MAX", 10)
     monkeypatch.setenv("KVQL_SERVER_TRANSACTION_WRITES_MAX", "45")

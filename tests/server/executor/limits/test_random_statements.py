@@ -175,6 +175,7 @@ def members(admin):
     return {row[:2]: row[2:] for row in admin.execute("SELECT key, member::text, score, value FROM MEMBERS OF main")}
 
 
+@pytest.mark.guarantee("write-budgets")
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_no_commit_exceeds_the_limit_and_all_can_be_undone(admin, ports, seed):
     if seed % 4 == 3:  # in these runs nobody else writes, because an administrator could undo their commits

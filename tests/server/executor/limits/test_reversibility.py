@@ -67,6 +67,7 @@ def test_every_command_was_considered():
     }  # fmt: skip
 
 
+@pytest.mark.guarantee("write-budgets")
 @pytest.mark.long
 @pytest.mark.parametrize("port", Ports.NAMES)
 def test_not_even_a_limited_administrator_may(admin, ports, port):

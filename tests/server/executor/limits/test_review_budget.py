@@ -128,6 +128,7 @@ def test_a_limited_administrator_cannot_accept(admin, ports):
     assert "permission denied" in ports.run("grpc", "ALTER USER user ACCEPT CHANGES")
 
 
+@pytest.mark.guarantee("write-budgets")
 @pytest.mark.parametrize(
     "loss",
     ["ALTER NAMESPACE notes SET (history = '1s')", "DROP NAMESPACE notes PURGE", "PURGE FROM notes WHERE id <= 3"],

@@ -26,6 +26,7 @@ def rewrite_until_stopped(connection, rng):
     raise AssertionError("the loop was never stopped")
 
 
+@pytest.mark.guarantee("write-budgets")
 @pytest.mark.parametrize(
     ("engine", "limit"),
     [

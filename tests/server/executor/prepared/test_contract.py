@@ -143,6 +143,7 @@ def test_a_write_is_confirmed_only_after_its_sync(start, monkeypatch):
     assert client.get() == "new"
 
 
+@pytest.mark.guarantee("serializability")
 @on(lambda path: path.client is not Bulk)  # a bulk commit is invisible until it is durable, so reads don't wait
 def test_a_read_shows_nothing_before_its_sync(start, path, monkeypatch):
     store, client = start()
@@ -561,6 +562,7 @@ def test_an_unrelated_change_recompiles_nothing(start, gate, monkeypatch):
 # ── privileges ────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.guarantee("serializability")
 @on_servers
 @pytest.mark.parametrize("operation", ["read", "write"])
 def test_revoke_applies_at_once(start, path, operation):

@@ -101,6 +101,7 @@ def state(store):
     }
 
 
+@pytest.mark.guarantee("serializability")
 def test_a_statement_leaves_the_same_state_as_on_the_general_path(store, client, gate):
     for name, statement in STATEMENTS.items():
         gate.is_open = True

@@ -127,6 +127,7 @@ def test_all_nodes_are_used_and_corrected(edge: Edge) -> None:
         wait_for(edge.memcached, f"/shop/{key}", None)
 
 
+@pytest.mark.guarantee("gateways")
 @pytest.mark.long
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP])
 def test_a_node_fails_and_returns(edge: Edge, how: int) -> None:

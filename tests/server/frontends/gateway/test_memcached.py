@@ -81,6 +81,7 @@ def connect(node: Node, store: Store) -> Connection:
     return made
 
 
+@pytest.mark.guarantee("gateways")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(4, soak=10)))
 async def test_no_order_of_fills_and_changes_leaves_an_old_value(seed: int) -> None:

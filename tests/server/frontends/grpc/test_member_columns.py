@@ -41,6 +41,7 @@ def test_members_are_stored_in_the_normal_form(admin: Wire, way: str, count: int
     assert stored(admin) == [Json.parse(whole).text] * count
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("schema", ["CREATE NAMESPACE t", TABLE])
 @pytest.mark.parametrize(

@@ -70,6 +70,7 @@ async def test_parameter_types(con, calls):
     assert len(set(calls)) == 1
 
 
+@pytest.mark.guarantee("retries")
 async def test_definitions_and_privileges_are_checked_each_time(here, con, calls):
     select = "SELECT * FROM t WHERE id = ?"
     await con.execute("GRANT READ ON NAMESPACE t TO bob")
@@ -89,6 +90,7 @@ async def test_definitions_and_privileges_are_checked_each_time(here, con, calls
     assert len(calls) == 3
 
 
+@pytest.mark.guarantee("retries")
 async def test_a_write_whose_answer_is_lost_is_applied_once(con, calls, monkeypatch):
     update = "UPDATE t SET n = n + ? WHERE id = 1 RETURNING n"
     for _ in range(WARM):

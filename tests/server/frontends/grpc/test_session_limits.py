@@ -46,6 +46,7 @@ def outcome(response: pb.Response) -> str:
     return response.error.sqlstate if response.WhichOneof("outcome") == "error" else "ok"
 
 
+@pytest.mark.guarantee("rollback")
 @pytest.mark.long
 def test_a_transaction_with_a_refused_statement_does_not_commit(session: Session) -> None:
     for id in range(1, IN_FLIGHT + 1):

@@ -234,6 +234,7 @@ def test_values_of_every_type_come_back_through_every_form(admin: Wire) -> None:
     assert decode_rows(pb.Rows(columns=[encode_values([value for (value,) in again])]))[3][0].as_tuple().exponent == -2
 
 
+@pytest.mark.guarantee("imports-and-exports")
 def test_a_server_checks_json_that_a_client_calls_built(admin: Wire) -> None:
     sent = command('UPSERT a {"b": 1}', has_built_json=True)
     sent.write.values.texts[0] = "{not json"

@@ -92,6 +92,7 @@ def test_a_remembered_password_passes_neither_a_change_nor_the_throttle(admin, w
     assert 'create_user actor="admin" peer="ipv4:127.0.0.1:' in web.logs[-1].read_text()
 
 
+@pytest.mark.guarantee("privileges")
 @pytest.mark.long
 def test_an_upload_has_the_rights_of_its_user(admin):
     admin.run("PUT a 1; GRANT READ ON NAMESPACE shop TO user", namespace="shop")
@@ -165,6 +166,7 @@ def test_a_statement_ends_with_its_connection_or_by_cancel(admin):
         assert connection.recv(12) == b"HTTP/1.1 400"
 
 
+@pytest.mark.guarantee("progress")
 @pytest.mark.long
 def test_slow_clients_are_ended(tmp_path, monkeypatch):
     monkeypatch.setenv("KVQL_SERVER_HANDSHAKE_TIMEOUT_S", "2")

@@ -93,6 +93,7 @@ def test_a_slow_statement_is_logged(admin, web):
     assert 'kvql.slow slow statement actor="admin"' in line and "failed 57014" in line and "4711" not in line
 
 
+@pytest.mark.guarantee("confidentiality")
 def test_no_shape_contains_a_value(caplog):
     texts = [
         "PUT secret1 secret2 TTL 4711s COMMENT 'secret'", "GET secret1", "RENAME KEY secret1 TO secret3",

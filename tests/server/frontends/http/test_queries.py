@@ -62,6 +62,7 @@ def test_the_status_follows_from_the_error(client):
     assert [client.query(text, namespace="shop").status for text in asked] == [404, 409, 409, 400, 400]
 
 
+@pytest.mark.guarantee("privileges")
 @pytest.mark.parametrize(
     "text",
     [
@@ -93,6 +94,7 @@ def test_a_long_answer_is_whole(client):
     assert [n for n, _ in rows] == list(range(1, 20001))
 
 
+@pytest.mark.guarantee("http-responses")
 @pytest.mark.long
 def test_a_late_error_cannot_be_taken_for_success(client):
     reply = client.query(FAILS_LATE, format="ndjson")
@@ -107,6 +109,7 @@ def test_a_timeout(client):
     assert client.query(endless, timeout_ms=50).failure == (400, "57014")
 
 
+@pytest.mark.guarantee("watches")
 def test_a_watch_resumes_inside_a_commit(client):
     client.run("PUT a 1", namespace="shop")
     watch = client.watch(namespace="shop")
@@ -201,6 +204,7 @@ def test_a_strict_upload_writes_all_or_nothing(client):
     assert upload(client, ORDERS, clauses="WITH (strict = true)").json["results"][0]["row_count"] == 3
 
 
+@pytest.mark.guarantee("privileges")
 @pytest.mark.long
 def test_an_upload_is_only_data(admin):
     assert upload(admin, ORDERS, clauses="; IMPORT FROM 'users.json'").failure == (400, "42601")

@@ -187,6 +187,7 @@ def leftovers(folder):
     return [name for name in names if not name.startswith("log-")]
 
 
+@pytest.mark.guarantee("constraints")
 @pytest.mark.parametrize("seed", range(enough(1, soak=10)))
 @pytest.mark.parametrize("script", SCRIPTS)
 @pytest.mark.parametrize("rewrites", [False, True])
@@ -248,6 +249,7 @@ def test_a_build_survives_a_vacuum_that_removes_its_source_and_its_copies(con, f
     check_files(con, folder, saved=1)
 
 
+@pytest.mark.guarantee("durability")
 @pytest.mark.usefixtures("only_on_disk")
 def test_another_process_uses_the_saved_index_even_beside_an_old_snapshot(con, folder):
     with closing(Process(OTHER_PROCESS, folder)) as other:
@@ -259,6 +261,7 @@ def test_another_process_uses_the_saved_index_even_beside_an_old_snapshot(con, f
         assert other.execute("SELECT key FROM main WHERE email IN ('new', 'u7@example.com')") == [["k0007"], ["new"]]
 
 
+@pytest.mark.guarantee("constraints")
 @pytest.mark.parametrize("later", [[], [MANY_UPDATES], ["VACUUM"]], ids=["in the log", "saved", "merged"])
 @pytest.mark.usefixtures("only_on_disk")
 def test_a_duplicate_that_is_written_during_the_build_is_caught(con, folder, during_build, later):
@@ -340,6 +343,7 @@ def test_the_statement_repeats_its_checks_after_the_build(con, folder, during_bu
     check_files(con, folder, saved=1)
 
 
+@pytest.mark.guarantee("erasure")
 def test_a_row_that_is_purged_during_the_build_leaves_the_disk(con, folder, during_build):
     con.execute("""PUT a {"email": "secret@example.com"}""")
     con.execute(MANY_UPDATES)  # the build saves the row in a small layer, so the PURGE doesn't cause a new scan
@@ -466,6 +470,7 @@ def test_a_cancelled_build_leaves_nothing(con, folder, during_build):
     check_files(con, folder, saved=1)
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.parametrize("step", ["write", "_install"])
 @pytest.mark.parametrize("is_alone", [True, False])
 def test_a_killed_build_leaves_nothing_once_the_store_is_opened(folder, tmp_path, step, is_alone):

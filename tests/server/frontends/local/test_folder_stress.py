@@ -56,6 +56,7 @@ def has_secret(folder: Path) -> bool:
 # ── the limits of the history ─────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.guarantee("retention")
 @pytest.mark.parametrize("is_new", [False, True])
 def test_an_idle_program_keeps_history_by_the_new_size(program: Program, is_new: bool) -> None:
     writer, idle = program(), program()
@@ -101,6 +102,7 @@ def die_before_publishing(connection: kvql.Connection, statement: str) -> None:
     assert os.waitpid(child, 0)[1] == 0
 
 
+@pytest.mark.guarantee("shared-folders")
 @pytest.mark.parametrize("read_only", [False, True])
 @pytest.mark.parametrize("is_new", [False, True])
 def test_what_a_read_shows_after_a_death_is_final(program: Program, read_only: bool, is_new: bool) -> None:
@@ -136,6 +138,7 @@ def time_limit(*_: object) -> None:
     raise TimeLimit
 
 
+@pytest.mark.guarantee("signal-handlers")
 @pytest.mark.parametrize("number", [signal.SIGUSR1, signal.SIGQUIT, signal.SIGXCPU, max(signal.valid_signals())])
 def test_no_signal_interrupts_a_commit(folder: Path, number: int, monkeypatch: pytest.MonkeyPatch) -> None:
     put = Store.put
@@ -152,6 +155,7 @@ def test_no_signal_interrupts_a_commit(folder: Path, number: int, monkeypatch: p
         assert store.incr("n") == 2
 
 
+@pytest.mark.guarantee("signal-handlers")
 @pytest.mark.parametrize(("kind", "name", "kept"), [(Store, "put", 0), (log.Log, "_sync", 1)])
 def test_a_program_goes_on_after_a_failed_commit(
     program: Program, kind: type, name: str, kept: int, monkeypatch: pytest.MonkeyPatch
@@ -436,6 +440,7 @@ def test_a_store_can_be_pickled(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
 # ── a full disk ───────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.guarantee("full-disk")
 @pytest.mark.long
 @pytest.mark.parametrize("sync", ["always", "interval"])
 def test_a_full_disk_can_be_freed(folder: Path, sync: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -483,6 +488,7 @@ def test_a_program_reads_on_a_full_disk_and_writes_when_there_is_space(
 # ── damage ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.guarantee("corruption")
 @pytest.mark.long
 @pytest.mark.parametrize("cure", ["DROP NAMESPACE cache PURGE", "TRUNCATE NAMESPACE cache"])
 @pytest.mark.parametrize("piece", ["block", "bucket", "expiry"])

@@ -36,6 +36,7 @@ def count(name):
 REQUESTS = 600
 
 
+@pytest.mark.guarantee("shared-folders")
 @pytest.mark.long
 @pytest.mark.parametrize("options", enough([["--preload"]], soak=[[], ["--preload"]]), ids=" ".join)
 def test_the_count_is_exact(options: list[str], tmp_path: Path) -> None:

@@ -76,6 +76,7 @@ def contents(folder: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in folder.iterdir()}
 
 
+@pytest.mark.guarantee("constraints")
 def test_programs_see_the_pairs_and_the_catalog_of_each_other(program: Program) -> None:
     one, other = program(), program()
     assert other.get("a") is None
@@ -118,6 +119,7 @@ def test_a_run_that_was_refused_leaves_nothing_in_the_index(program: Program) ->
     assert one.execute("SELECT key WHERE n = 7").fetchall() == [("k7",)]
 
 
+@pytest.mark.guarantee("serializability")
 @pytest.mark.long
 @pytest.mark.parametrize("count", enough([200], soak=[200, 1500]))
 @pytest.mark.parametrize("kind", [Client, IndexedClient])
@@ -153,6 +155,7 @@ def test_transactions_are_strictly_serializable(program: Program, kind: type[Cli
     assert engine(connections[1])._store is not before
 
 
+@pytest.mark.guarantee("watches")
 @pytest.mark.parametrize("read_only", [False, True])
 @pytest.mark.parametrize("text", ["WATCH main", "WATCH main WHERE key = 'n'"])
 def test_a_watch_gets_the_commits_of_others(program: Program, text: str, read_only: bool) -> None:
@@ -168,6 +171,7 @@ def test_a_watch_gets_the_commits_of_others(program: Program, text: str, read_on
                 assert [getattr(watch.next(WAIT_S), "value", None) for _ in expected] == expected
 
 
+@pytest.mark.guarantee("erasure")
 def test_a_purge_fails_if_it_cannot_rewrite_the_files(
     program: Program, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -199,6 +203,7 @@ def test_a_read_waits_for_a_write_that_extends_the_time_to_live(
     assert reader.get("a") == 1
 
 
+@pytest.mark.guarantee("shared-folders")
 def test_a_stopped_writer_blocks_only_writers(program: Program, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvql_server.frontends.local.single_writer_lock.WAIT_S", 0.05)
     monkeypatch.setattr(writers, "WAIT_S", 0.05)
@@ -267,6 +272,7 @@ def test_others_write_between_batches(program: Program) -> None:
     assert one.get("b") == 2 and one.get("c") > 10
 
 
+@pytest.mark.guarantee("erasure")
 def test_the_checkpoint_of_another_program_does_not_bring_purged_values_back(program: Program, folder: Path) -> None:
     one, other = program(namespace="gone"), program()
     one.execute("PUT a 'secret'")
@@ -292,6 +298,7 @@ def test_an_idle_program_follows_the_log_that_layers_have_replaced(program: Prog
     assert program().get("a") == 3
 
 
+@pytest.mark.guarantee("exclusive-access")
 def test_servers_and_programs_refuse_each_other(program: Program, folder: Path) -> None:
     with program(), pytest.raises(base.Locked, match=f"in use by process {os.getpid()}"):
         as_server(folder)
@@ -344,6 +351,7 @@ def test_a_child_goes_on_with_the_connection_of_its_parent(program: Program, fol
         assert len(rows.fetchall()) == 20_000
 
 
+@pytest.mark.guarantee("shared-folders")
 @pytest.mark.long
 def test_programs_that_are_killed_and_suspended() -> None:
     assert "no write lost or repeated" in sharing.soak(4, 1)
@@ -370,6 +378,7 @@ def test_the_example_of_the_readme_in_four_processes(tmp_path: Path) -> None:
 # ── read-only ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.guarantee("upgrades")
 @pytest.mark.parametrize("old", sorted(path.name for path in (ROOT / "tests/stores").glob("format-*")))
 def test_reading_changes_no_file(program: Program, folder: Path, old: str) -> None:
     shutil.copytree(next((ROOT / "tests/stores" / old).rglob("MANIFEST")).parent, folder)

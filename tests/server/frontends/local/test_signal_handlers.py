@@ -216,6 +216,7 @@ class Program:
 GROUPS = ["incr incr_typed read scan block", "incr read job memoized", "update select commit"]
 
 
+@pytest.mark.guarantee("signal-handlers")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(2, soak=40)))
 def test_signals_at_random_moments_lose_nothing(target, seed, monkeypatch):
@@ -297,6 +298,7 @@ print(sum(counts))
 """
 
 
+@pytest.mark.guarantee("signal-handlers")
 @pytest.mark.long
 def test_real_signals_in_two_processes_lose_nothing(tmp_path):
     commands = [[sys.executable, "-c", COUNTING, tmp_path / "store", str(seed)] for seed in range(2)]
@@ -458,6 +460,7 @@ def test_a_handler_reads_and_writes_during_a_long_write(con, other, half_way, in
     assert (total(other), other.get("checkpoint")) == (300, 1)
 
 
+@pytest.mark.guarantee("signal-handlers")
 @pytest.mark.parametrize("order", ["write, cancel", "cancel, write", "write, raise"])
 def test_a_handler_saves_a_checkpoint_and_ends_a_long_write(con, half_way, order):
     half_way()
@@ -491,6 +494,7 @@ def test_a_long_write_keeps_the_write_lock(on_disk, half_way):
     assert results == [(1, True)] and not on_disk._client._is_writing
 
 
+@pytest.mark.guarantee("signal-handlers")
 @pytest.mark.parametrize(
     ("outer", "inner"),
     [

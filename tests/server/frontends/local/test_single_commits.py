@@ -126,6 +126,7 @@ def test_nothing_is_written_without_the_lock_files(store, folder, commits, name)
     assert not any(segment.file.read_at(100, end))
 
 
+@pytest.mark.guarantee("shared-folders")
 @posix_only
 def test_a_lock_that_is_lost_during_the_sync_is_noticed(store, folder, commits, monkeypatch):
     before_next_sync(monkeypatch, (folder / "LOCK").unlink)

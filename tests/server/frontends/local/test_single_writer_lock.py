@@ -235,6 +235,7 @@ def test_only_the_connection_chooses_read_committed(path, two):
     assert refusal(lambda: kvql.connect(path, isolation="snapshot")).sqlstate == "22023"
 
 
+@pytest.mark.guarantee("locks")
 @pytest.mark.long
 @pytest.mark.parametrize(("statement", "is_killed"), [("BEGIN IMMEDIATE", True), (ADD, True), (ADD, False)])
 def test_a_killed_or_idle_program_holds_nothing(path, two, monkeypatch, statement, is_killed):

@@ -49,6 +49,7 @@ def running(folder, statement, monkeypatch, *, autocommit=True):
         other.rollback()
 
 
+@pytest.mark.guarantee("snapshots")
 @pytest.mark.parametrize(("query", "autocommit"), [(ENDLESS, True), (ENDLESS, False), ("SELECT pg_sleep(999)", True)])
 def test_other_threads_read_write_and_run_jobs_during_a_query(con, tmp_path, monkeypatch, query, autocommit):
     with kvql.open(tmp_path) as store, running(tmp_path, query, monkeypatch, autocommit=autocommit):
@@ -98,6 +99,7 @@ def test_closing_waits_for_a_paused_query(tmp_path, what):
         closed.result(WAIT_S)
 
 
+@pytest.mark.guarantee("snapshots")
 @pytest.mark.parametrize("seed", range(3))
 def test_a_query_keeps_its_snapshot_whatever_happens_in_its_pauses(con, lock, tmp_path, monkeypatch, seed):
     rng = random.Random(seed)

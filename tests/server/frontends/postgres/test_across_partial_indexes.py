@@ -22,6 +22,7 @@ def table(ports):
         INSERT INTO t VALUES (1, 1, 4.7, '2024-01-02', '2024-01-01 23:30Z', '2024-01-02', 'null', 'a1', false)""")
 
 
+@pytest.mark.guarantee("consistent-results")
 def test_the_rows_stay_the_same(ports, maker):
     for condition in DIFFERING + ALIKE:
         query = f"SELECT id FROM t WHERE z = 1 AND {condition}"

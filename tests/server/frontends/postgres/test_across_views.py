@@ -41,6 +41,7 @@ def tried(connection, statement):
         connection.execute("ROLLBACK")
 
 
+@pytest.mark.guarantee("consistent-results")
 @ACROSS
 def test_a_write_changes_the_rows_that_are_shown(ports, maker, writer):
     for condition in CONDITIONS:

@@ -213,6 +213,7 @@ def play(players: Players, script: str, level: str = "READ COMMITTED") -> None:
         assert expected.keys() <= found.keys()
 
 
+@pytest.mark.guarantee("locks")
 @pytest.mark.parametrize("level", ["READ COMMITTED", "SERIALIZABLE"])
 @pytest.mark.parametrize("name", AT_BOTH_LEVELS)
 def test_at_both_levels(players, name, level):
@@ -240,6 +241,7 @@ def test_a_large_write_locks_its_table(players):
     assert players.step("a", "COMMIT") == {"a": "COMMIT", "b": [(1,)]}
 
 
+@pytest.mark.guarantee("locks")
 @pytest.mark.long
 @pytest.mark.parametrize("level", ["READ COMMITTED", "SERIALIZABLE"])
 def test_nowait_and_skip_locked_answer_beside_a_large_write(players, level):
@@ -371,6 +373,7 @@ def test_an_operator_finds_and_ends_a_holder(server, players, end):
     assert status(players, "locks") == 0
 
 
+@pytest.mark.guarantee("locks")
 def test_a_reader_locks_nothing(server, players):
     players.observer.execute('GRANT READ ON NAMESPACE p TO "user"')
     with connect(server, "user") as reader:
@@ -416,6 +419,7 @@ def test_locks_count_as_memory(players):
     assert used() < before + 10_000
 
 
+@pytest.mark.guarantee("locks")
 @pytest.mark.parametrize("road", ["statement", "run", "redis", "chain", "block", "prepared"])
 def test_every_road_waits_for_the_holder(server, players, road):
     store = redis.Redis("localhost", server.redis_port, username=ADMIN, password=PASSWORD)

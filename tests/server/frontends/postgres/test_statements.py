@@ -121,6 +121,7 @@ def test_settings_for_tuning_refuse_an_invalid_value(con, name):
     con.execute(f"RESET {name}")
 
 
+@pytest.mark.guarantee("atomicity")
 def test_all_up_to_a_sync_is_one_transaction(con):
     with fails("23505") as raised:
         con.cursor().executemany("INSERT INTO t VALUES (%s, 'x')", [(4,), (1,), (5,)])

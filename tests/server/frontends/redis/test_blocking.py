@@ -27,6 +27,7 @@ async def waiting(door: Door, command: str, user: str = "ann") -> Wire:
     return wire
 
 
+@pytest.mark.guarantee("queues")
 async def test_one_push_wakes_only_the_oldest_waiter(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
     wire = await door.log_in()
     workers = [await waiting(door, "BLPOP other jobs 0") for _ in range(5)]  # the namespace does not exist yet
@@ -45,6 +46,7 @@ async def test_one_push_wakes_only_the_oldest_waiter(door: Door, monkeypatch: py
     assert (len(attempts), blocked(door)) == (4, 1)
 
 
+@pytest.mark.guarantee("durability")
 async def test_a_push_and_its_pop_wait_for_one_sync(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
     wire = await door.log_in()
     await wire("RPUSH other a")
@@ -66,6 +68,7 @@ async def test_a_push_and_its_pop_wait_for_one_sync(door: Door, monkeypatch: pyt
     assert [await wire.reply(), await worker.reply()] == [1, [b"jobs", b"a"]]
 
 
+@pytest.mark.guarantee("queues")
 async def test_nothing_is_popped_for_a_client_that_has_left(door: Door) -> None:
     wire = await door.log_in()
     gone = await waiting(door, "BRPOP jobs 0")

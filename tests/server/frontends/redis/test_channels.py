@@ -120,6 +120,7 @@ async def test_messages_of_a_transaction_follow_its_commit(door: Door) -> None:
     assert "PUBLISH is not supported between BEGIN and COMMIT" in await wire("PUBLISH done 3")
 
 
+@pytest.mark.guarantee("redis-clients")
 async def test_a_message_waits_until_the_commits_before_it_are_durable(
     door: Door, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -181,6 +182,7 @@ async def test_a_named_namespace_has_its_own_channels(door: Door) -> None:
     assert await is_silent(listening)
 
 
+@pytest.mark.guarantee("privileges")
 async def test_channels_need_the_rights_of_keys(door: Door) -> None:
     early, root, ann = await subscriber(door, "SUBSCRIBE a", user="bob"), await door.log_in("root"), await door.log_in()
     assert await root("PUBLISH a secret") == 0

@@ -13,6 +13,7 @@ def test_each_command_of_the_table_has_a_form() -> None:
     assert sorted(generated.forms()) == sorted(generated.compared_commands())
 
 
+@pytest.mark.guarantee("redis-clients")
 @pytest.mark.long
 def test_the_replies_are_those_of_redis() -> None:
     needs.program("redis-server", "on Debian: apt-get install redis-server")

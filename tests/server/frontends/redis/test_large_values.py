@@ -69,6 +69,7 @@ async def count_of(service, account, statement):
         work.free()
 
 
+@pytest.mark.guarantee("bounded-memory")
 @pytest.mark.long
 async def test_no_command_holds_all_its_values(tmp_path, monkeypatch):
     fill(tmp_path)

@@ -39,6 +39,7 @@ async def pipeline(wire: Wire, commands: list[Any]) -> list[Any]:
     return [await wire.reply() for _ in commands]
 
 
+@pytest.mark.guarantee("redis-clients")
 @pytest.mark.long
 @pytest.mark.parametrize("setup", SETUPS)
 async def test_the_same_as_one_by_one(door: Door, setup: str) -> None:
@@ -155,6 +156,7 @@ async def all_effects(setup, pipelines, *, is_on):
         return [*effects, counts, figures.failures, await root("KVQL", PAIRS)], len(general)
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.long
 @pytest.mark.parametrize("setup", SETUPS | LIMITED)
 async def test_the_road_on_and_off(monkeypatch, setup):
@@ -174,6 +176,7 @@ async def test_the_road_on_and_off(monkeypatch, setup):
     assert general_on < 0.8 * general_off
 
 
+@pytest.mark.guarantee("privileges")
 @pytest.mark.parametrize(
     ("change", "command", "reply"),
     [

@@ -68,6 +68,7 @@ def test_a_repeat_key_needs_a_single_statement(one: Wire, session: Session) -> N
     assert value(one) == 1
 
 
+@pytest.mark.guarantee("retries")
 @pytest.mark.long
 def test_a_lost_answer_after_a_restart(tmp_path: Path) -> None:
     server = Server(tmp_path / "server").start()
@@ -91,6 +92,7 @@ def test_a_lost_answer_after_a_restart(tmp_path: Path) -> None:
 # ── transactions in a single call ─────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.guarantee("retries")
 @pytest.mark.parametrize("statements", [
     "BEGIN", "BEGIN READ ONLY", "BEGIN; UPSERT a 2", "UPSERT a 2; BEGIN; UPSERT a 3", "BEGIN; SAVEPOINT s; UPSERT a 2",
     "BEGIN; UPSERT a 2; SAVEPOINT s; ROLLBACK TO s", "BEGIN; UPSERT a 2; SAVEPOINT s; RELEASE s", "COMMIT", "ROLLBACK",
@@ -121,6 +123,7 @@ def test_a_commit_may_ask_for_its_outcome(session: Session, one: Wire) -> None:
 # ── callers that share a lane ─────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.guarantee("retries")
 def test_a_standalone_text_does_not_join_a_transaction(session: Session, one: Wire) -> None:
     session.ask(text("BEGIN; PUT mine 1", id=1))
     assert session.ask(text("PUT yours 1", id=2, standalone=True)).done.transaction == pb.TRANSACTION_STATE_NONE
@@ -230,6 +233,7 @@ def test_the_login_says_what_the_server_can_do(one: Wire) -> None:
 # ── clients that give up ──────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.guarantee("retries")
 @pytest.mark.parametrize("way", ["Execute", "Session"])
 async def test_a_committed_write_is_not_reported_as_cancelled(here: Here, monkeypatch: Any, way: str) -> None:
     """The deadline passes after the commit, before the rows are sent. Then the client would repeat the write."""

@@ -175,6 +175,7 @@ def test_a_schema_has_each_part(source, tmp_path, capsys, case):
     assert shown(tmp_path / "copy") == shown(source)
 
 
+@pytest.mark.guarantee("imports-and-exports")
 @pytest.mark.parametrize("dialect", DIALECTS, ids=lambda one: one.name)
 @pytest.mark.parametrize("seed", range(enough(3, soak=60)))
 def test_the_schemas_of_the_twin(source, tmp_path, capsys, seed, dialect):

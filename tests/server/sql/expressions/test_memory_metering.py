@@ -100,6 +100,7 @@ def check_writes(store):
         assert store.lane.account.used == 0
 
 
+@pytest.mark.guarantee("bounded-memory")
 @pytest.mark.long
 @pytest.mark.alone
 def test_long_values_take_little_memory(store):

@@ -90,6 +90,7 @@ def hint_of(con, text):
     return notice.hint
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.long
 @pytest.mark.parametrize("path", ["rows", "vectors", "indexes"])
 def test_every_path_gives_the_same_notice(con, path):

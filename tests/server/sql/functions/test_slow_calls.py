@@ -67,6 +67,7 @@ def test_a_long_format_is_read_like_a_short_one(monkeypatch):
     assert 50 < expected.count(None) < 250
 
 
+@pytest.mark.guarantee("progress")
 @pytest.mark.parametrize(
     ("function", "arguments"),
     [
@@ -124,6 +125,7 @@ def test_a_prepared_statement_leaves_a_slow_search_to_the_general_path(monkeypat
     assert caught.value.sqlstate == "57014" and not too_costly.called
 
 
+@pytest.mark.guarantee("progress")
 @pytest.mark.long
 async def test_a_server_searches_long_texts_in_a_thread(monkeypatch):
     threads = []

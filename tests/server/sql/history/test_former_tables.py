@@ -69,6 +69,7 @@ def test_a_name_without_a_table_then_is_still_an_error(store):
     assert "did not exist" in store.first.refusal(f"{CREATE}; SELECT * FROM t AS OF REVISION {between}").message
 
 
+@pytest.mark.guarantee("confidentiality")
 @pytest.mark.parametrize("later", ["DROP TABLE t PURGE", "DROP TABLE t"])
 def test_a_table_that_cannot_be_restored_cannot_be_read(store, later):
     source = created(store)
@@ -77,6 +78,7 @@ def test_a_table_that_cannot_be_restored_cannot_be_read(store, later):
     assert store.first.refusal(f"SELECT * FROM {source}").sqlstate == "3F000"
 
 
+@pytest.mark.guarantee("confidentiality")
 def test_only_the_owner_and_administrators_see_it(store):
     ann, bob = [store.session(add_user(store.engine, name)) for name in ("ann", "bob")]
     source = created(store, ann)

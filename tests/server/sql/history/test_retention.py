@@ -35,6 +35,7 @@ def in_files(store: TimedStore, text: str) -> bool:
     return any(text.encode() in path.read_bytes() for path in (store.folder / "store").iterdir())
 
 
+@pytest.mark.guarantee("retention")
 def test_a_new_folder_keeps_seven_days(folder: TimedStore) -> None:
     folder("PUT k 'the old value'")
     before = folder.revision
@@ -104,6 +105,7 @@ def test_a_long_history_in_memory_gets_a_notice(engine: str, options: str, is_do
     store.close()
 
 
+@pytest.mark.guarantee("retention")
 def test_a_shortened_history_is_reported(folder: TimedStore, caplog: pytest.LogCaptureFixture) -> None:
     def figures() -> tuple[int, int]:
         found = {row[0]: row[3] for row in folder("SHOW STATUS")}

@@ -38,6 +38,7 @@ def rows(con, source):
     return con.execute(f"SELECT p.id, m.id FROM {source} ORDER BY 1, 2").fetchall()
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.parametrize("guard", GUARDS)
 @pytest.mark.parametrize("join", JOINS)
 def test_an_excluded_row_causes_no_error(con, join, guard):
@@ -79,6 +80,7 @@ def test_a_condition_that_is_no_key_is_guarded_too(con, on):
     assert rows(con, f"p LEFT JOIN m ON {on} WHERE p.id < 3") == [(1, None), (2, 1)]
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.parametrize("guard", ["m.kind = p.kind", "m.kind <= p.kind", "lower(m.kind) = p.kind AND m.id > 0"])
 @pytest.mark.parametrize("join", JOINS)
 def test_a_condition_on_both_tables_protects_a_key(con, join, guard):

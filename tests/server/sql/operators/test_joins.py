@@ -52,6 +52,7 @@ def test_long_values_block_nobody() -> None:
     assert busy.gap_s < GAP_MAX_S
 
 
+@pytest.mark.guarantee("serializability")
 @pytest.mark.parametrize("most", [1, 10])
 def test_many_keys_are_guarded_together(most: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tables, "GUARDED_MAX", most)

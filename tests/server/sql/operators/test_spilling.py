@@ -139,6 +139,7 @@ def pairs() -> Iterator[tuple[str, dict[str, Any]]]:
         )
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.long
 @WAYS
 def test_each_operator_spills(tmp_path: Path, spilled: Counter[str], way: str) -> None:

@@ -133,6 +133,7 @@ def test_a_transaction_joins_its_own_writes(tmp_path: Path, seed: int, monkeypat
     twins.same("SELECT o.key, u.city FROM orders o LEFT JOIN users u ON o.user = u.key")
 
 
+@pytest.mark.guarantee("exact-writes")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(1, soak=3)))
 def test_insert_select_writes_the_same_rows(tmp_path: Path, seed: int) -> None:

@@ -83,6 +83,7 @@ def tried(con: kvql.Connection, script: str) -> list[Any]:
     return rows
 
 
+@pytest.mark.guarantee("exact-writes")
 @pytest.mark.long
 @pytest.mark.parametrize("expression", EXPRESSIONS)
 def test_each_expression_in_each_clause(con: kvql.Connection, expression: str) -> None:
@@ -134,6 +135,7 @@ def test_each_version_of_a_row_has_its_own_key(con: kvql.Connection) -> None:
         assert tried(con, upsert) == [("a", "c")]
 
 
+@pytest.mark.guarantee("exact-writes")
 def test_a_subquery_sees_earlier_statements_but_not_its_own(con: kvql.Connection) -> None:
     con.execute("CREATE INDEX ON u (name)")
     con.execute("INSERT INTO u SELECT n, 'n' || n FROM generate_series(10, 400) n")

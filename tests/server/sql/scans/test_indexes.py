@@ -287,6 +287,7 @@ async def write(server: Server, confirmed: dict[str, str], seed: int) -> None:
         await asyncio.wait_for(asyncio.gather(*[one(connection, number) for number in range(WRITERS)]), WAIT_S)
 
 
+@pytest.mark.guarantee("constraints")
 @pytest.mark.long
 def test_a_unique_index_holds_under_many_writers_and_after_a_kill(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -211,6 +211,7 @@ def test_on_rows(tmp_path: Path, seed: int) -> None:
     migrate(partial(kvql.connect, tmp_path, autocommit=True), seed)
 
 
+@pytest.mark.guarantee("constraints")
 @pytest.mark.parametrize("seed", enough([11, 12], soak=range(10, 16)))
 def test_on_columns(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvql_server.statements.watching.watcher.EVENTS", 5)

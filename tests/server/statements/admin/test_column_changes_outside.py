@@ -29,6 +29,7 @@ def posts_in(folder):
         return rows(con, "SELECT * FROM posts")
 
 
+@pytest.mark.guarantee("constraints")
 def test_ports():
     with started("--redis", "localhost:0", "--http", "localhost:0") as server, connect(server) as con:
         con.execute(TABLE)

@@ -110,6 +110,7 @@ def test_its_history_comes_back(store: TimedStore) -> None:
 # ── the final deletion ────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.guarantee("erasure")
 def test_nothing_of_it_is_left_in_memory(store: TimedStore) -> None:
     for n in range(3):
         store(f"PUT a 'not-for-ever', b {n}; DROP NAMESPACE main")
@@ -137,6 +138,7 @@ def test_purged_pairs_leave_the_disk_with_the_next_checkpoint(folder: TimedStore
     assert folder("SHOW DATA") == [("a", 1)]
 
 
+@pytest.mark.guarantee("erasure")
 def test_purged_pairs_leave_the_disk_after_a_crash(folder: TimedStore) -> None:
     """The log still contains the pairs. The next start must not keep them for another hour of history."""
     folder(f"PUT a '{SECRET}'; DROP NAMESPACE main PURGE; PUT a 1")
@@ -145,6 +147,7 @@ def test_purged_pairs_leave_the_disk_after_a_crash(folder: TimedStore) -> None:
     assert not on_disk(folder, SECRET)
 
 
+@pytest.mark.guarantee("erasure")
 def test_its_time_can_end_while_the_store_is_stopped(folder: TimedStore) -> None:
     folder(f"PUT a '{SECRET}'; DROP NAMESPACE main")
     folder.engine.checkpoint()
@@ -184,6 +187,7 @@ def crash(store: TimedStore) -> None:
     store.open()
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize("sync", ["always", "interval", "checkpoint"])
 @pytest.mark.parametrize("end", ["closed", "killed", "checkpoint and killed"])
 def test_it_comes_back_after_a_start(tmp_path: Path, sync: str, end: str) -> None:
@@ -220,6 +224,7 @@ def test_a_backup_has_it(folder: TimedStore) -> None:
     copy.close()
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.long
 def test_a_killed_server_has_it(tmp_path: Path) -> None:
     """Kill the server right after DROP, after RESTORE and after PURGE."""
@@ -264,6 +269,7 @@ def test_a_crash_at_any_time_of_the_deletion(folder: TimedStore) -> None:
 # ── which namespace ───────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.guarantee("undo")
 def test_only_its_owner_and_administrators_see_it(store: TimedStore) -> None:
     ann, bob = (store.session(add_user(store, name)) for name in ("ann", "bob"))
     ann("INSERT INTO shop VALUES ('a', 'of ann'); DROP NAMESPACE shop")

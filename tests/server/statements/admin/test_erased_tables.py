@@ -20,6 +20,7 @@ def history(con, after=0):
     return con.execute(f"SHOW HISTORY VERBOSE WHERE revision > {after}").fetchall()
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ["hashtable", "memory", "etcd", "mongodb"])
 def test_each_way_leaves_a_line(server_of, engine):

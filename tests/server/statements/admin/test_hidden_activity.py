@@ -90,6 +90,7 @@ def helpers_seen_by(server, user):
         return [sqlstate(connection, f"SELECT key FROM cache_{name}") is None for name in ("claims", "memoized")]
 
 
+@pytest.mark.guarantee("privileges")
 def test_the_helpers_of_a_cache_follow_its_privileges(server, admin):
     cache_of(server, "admin").close()
     admin.execute("GRANT WRITE ON NAMESPACE cache TO ann")

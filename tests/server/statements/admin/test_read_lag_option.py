@@ -85,6 +85,7 @@ def test_a_copy_leaves_it_out(tmp_path):
         assert lag_of(target, "main") is None
 
 
+@pytest.mark.guarantee("stale-reads")
 @pytest.mark.long
 def test_only_administrators_set_it(server):
     with server.connect() as admin, server.connect(user="user") as owner:

@@ -243,6 +243,7 @@ def test_one_of_two_racing_connections_loses(db: Any, tmp_path: Any) -> None:
         race(db, other)
 
 
+@pytest.mark.guarantee("constraints")
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ["hashtable", "etcd", "mongodb"])
 def test_constraints_hold_on_servers(server_of: Any, engine: str) -> None:

@@ -97,6 +97,7 @@ def check_refusals(con):
         assert raised.value.sqlstate == code, write
 
 
+@pytest.mark.guarantee("constraints")
 def test_other_columns_can_be_written(con):
     check_writes(con, WRITES)
 
@@ -166,6 +167,7 @@ def test_a_new_constraint_has_no_exceptions(con, script, code):
     con.rollback()
 
 
+@pytest.mark.guarantee("constraints")
 @pytest.mark.parametrize("terms", [7, check_rows.TERMS_MAX])
 def test_verify_names_the_rows(folder, monkeypatch, terms):
     monkeypatch.setattr(check_rows, "TERMS_MAX", terms)

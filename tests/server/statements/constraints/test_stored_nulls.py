@@ -37,6 +37,7 @@ def con(tmp_path: Path) -> Iterator[Any]:
         yield made
 
 
+@pytest.mark.guarantee("constraints")
 @pytest.mark.parametrize(
     "change",
     [

@@ -32,6 +32,7 @@ def earlier(request, tmp_path):
     return tmp_path / "store", SPELLINGS[sql]
 
 
+@pytest.mark.guarantee("constraints")
 def test_the_rows_are_found_written_restored_and_named(earlier):
     folder, spellings = earlier
     [named] = [line for line in run("verify", folder).output.splitlines() if line.startswith("CONSTRAINT")]
@@ -73,6 +74,7 @@ def last_revision(con):
     return con.execute("SHOW HISTORY LIMIT 1").fetchone()[0]
 
 
+@pytest.mark.guarantee("constraints")
 @pytest.mark.parametrize(
     "steps",
     [

@@ -92,6 +92,7 @@ def test_an_empty_answer_is_explained(con):
             diff(con, f"REVISION {clauses}")
 
 
+@pytest.mark.guarantee("previews")
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 def test_the_rows_add_up_to_what_the_chosen_commits_did(engine, server_of, tmp_path):

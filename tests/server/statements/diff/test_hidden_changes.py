@@ -72,6 +72,7 @@ def test_a_changed_collection_needs_no_notice(con):
 SET_DOC = "*UPDATE main SET {} WHERE key = 'doc'".format
 
 
+@pytest.mark.guarantee("previews")
 @pytest.mark.parametrize(
     "statements",
     [

@@ -30,6 +30,7 @@ def commit(con, statements):
     return con.last_revision
 
 
+@pytest.mark.guarantee("previews")
 @pytest.mark.parametrize("engine", ENGINES)
 def test_the_rows_turn_the_first_state_into_the_second(engine, server_of, tmp_path):
     chance = random.Random(engine)
@@ -134,6 +135,7 @@ def test_ended_and_erased_history_is_not_taken_for_no_change(con):
     assert "erased by PURGE" in cursor.notices[0].message
 
 
+@pytest.mark.guarantee("previews")
 def test_a_user_sees_only_readable_keys_on_each_port():
     with started() as server, server.connect("main") as admin:
         before = commit(

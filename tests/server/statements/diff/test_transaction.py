@@ -118,6 +118,7 @@ def commit_and_compare(con):
     return shown[1][0]
 
 
+@pytest.mark.guarantee("previews")
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
 @pytest.mark.parametrize("engine", ENGINES)
@@ -159,6 +160,7 @@ def test_writes_that_have_spilled_to_a_file(tmp_path, monkeypatch):
         assert len(commit_and_compare(con)) == 1250 + 500 + 1500 + 1000
 
 
+@pytest.mark.guarantee("previews")
 @pytest.mark.long
 def test_a_cascade_shows_only_what_the_user_may_read():
     with started() as server, server.connect("main") as admin, server.connect("main", user="user") as user:

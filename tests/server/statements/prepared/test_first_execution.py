@@ -54,6 +54,7 @@ def con():
         yield connection
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.long
 @pytest.mark.parametrize("in_transaction", [False, True])
 @pytest.mark.parametrize("kind", [doors.Local, doors.Remote, doors.Port])
@@ -129,6 +130,7 @@ def test_a_large_scan_is_vectorised(con, planners, monkeypatch, grows_later):
     assert grows_later or len(planners) == 1
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.parametrize(
     ("text", "value"),
     [

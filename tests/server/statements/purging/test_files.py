@@ -27,6 +27,7 @@ PURGE = "PURGE FROM t WHERE name LIKE 'secret%'"
 HISTORY = "SELECT key.revision, key.event, key, name FROM HISTORY OF t"
 
 
+@pytest.mark.guarantee("erasure")
 def test_only_the_files_with_the_row_are_rewritten(folder, monkeypatch):
     monkeypatch.setattr(output, "FILE_BYTES", 16 << 10)
     monkeypatch.setattr(draft, "VOLUME_BYTES", 20 << 10)
@@ -143,6 +144,7 @@ def tell(seed, rounds=3):
         verify(path)
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_stories(seed, monkeypatch):
@@ -233,6 +235,7 @@ def crash_at_each_call(stride=1):
     assert outcomes == {False, True}
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.long
 def test_the_next_start_finishes_the_erasure_after_a_crash():
     crash_at_each_call()
@@ -291,6 +294,7 @@ LayerSaver.remove_unlisted = die
 """
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.long
 @pytest.mark.parametrize("program", [OTHER, KILLED], ids=["alive", "killed"])
 def test_another_program_forgets_the_rows_and_finishes_the_work(folder, program):
@@ -309,6 +313,7 @@ def test_another_program_forgets_the_rows_and_finishes_the_work(folder, program)
     assert not holders(folder.folder, "secret")
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.long
 @pytest.mark.parametrize(
     "dropping", ["DROP TABLE b PURGE", "ALTER TABLE b RENAME TO c; DROP TABLE c; DROP NAMESPACE c PURGE"]
@@ -330,6 +335,7 @@ def test_a_purged_table_leaves_no_rows_in_stored_results(folder, dropping):
         insert("b")
 
 
+@pytest.mark.guarantee("retention")
 @pytest.mark.long
 @pytest.mark.parametrize("is_saved", [False, True])
 def test_a_small_history_outlasts_a_full_disk(folder, is_saved, monkeypatch):

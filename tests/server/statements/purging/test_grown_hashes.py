@@ -42,6 +42,7 @@ async def purge(tmp_path):
         door.server.close()
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.parametrize(
     ("commands", "condition"),
     [

@@ -156,6 +156,7 @@ def test_each_spelling_of_a_move_is_followed(store, change):
     assert versions(store) == []
 
 
+@pytest.mark.guarantee("erasure")
 def test_a_move_among_insertions_and_deletions_is_followed_or_reported(store, is_older):
     store(f"{TABLE}; INSERT INTO t VALUES ('ann', 'Ann', 'free'), ('bob', 'Bob', 'free')")
     store(f"""BEGIN; UPDATE t {CHANGE} WHERE id = 'ann'; DELETE FROM t WHERE id = 'bob';
@@ -189,6 +190,7 @@ def test_keys_that_were_changed_back_are_erased(folder, back):
     assert folder.holders("marker") == []
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.long
 @pytest.mark.parametrize("is_saved", [False, True])
 @pytest.mark.parametrize("key", ["new", "bob"])

@@ -23,6 +23,7 @@ def refusal(store, script):
     return caught.value
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.parametrize(
     "story",
     [

@@ -30,6 +30,7 @@ def con(server):
     server.drop_namespaces()
 
 
+@pytest.mark.guarantee("erasure")
 def test_the_rows_have_left_the_files_when_the_statement_returns(server, con, tmp_path):
     con.execute("VACUUM")
     with server.connect() as other:
@@ -44,6 +45,7 @@ def test_the_rows_have_left_the_files_when_the_statement_returns(server, con, tm
         assert copy.execute("SELECT name FROM HISTORY OF people").fetchall() == [("Bob",), ("Bob2",)]
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.parametrize("prefix", ["", "EXPLAIN ANALYZE "])
 def test_a_purge_of_many_megabytes_erases_its_rows(server, con, prefix):
     """A DELETE of these rows would get a bulk commit, which can't erase anything."""

@@ -38,6 +38,7 @@ def listed(connection: Any, clauses: str = "") -> list[tuple[Any, str | None]]:
     return [(row[3], row[5]) for row in connection.execute(f"SHOW HISTORY {clauses}")]
 
 
+@pytest.mark.guarantee("confidentiality")
 def test_nothing_is_shown_about_hidden_tables(admin: Any, user: Any) -> None:
     admin.executescript(
         """CREATE TABLE open (id int PRIMARY KEY); GRANT READ ON NAMESPACE open TO user;
@@ -58,6 +59,7 @@ def test_nothing_is_shown_about_hidden_tables(admin: Any, user: Any) -> None:
     assert len(listed(user)) == 1
 
 
+@pytest.mark.guarantee("confidentiality")
 def test_hidden_keys_are_not_counted(admin: Any, user: Any) -> None:
     admin.executescript(
         """PUT a1 1, b1 1, b2 1; GRANT READ ON NAMESPACE main WHERE key LIKE 'a%' TO user;
@@ -143,6 +145,7 @@ def test_the_last_revision_is_the_newest_commit(server_of: Callable[[str], Serve
         check("TRUNCATE shop; PUT ? ?")
 
 
+@pytest.mark.guarantee("confidentiality")
 def test_a_hidden_key_finds_no_commit(admin: Any, user: Any) -> None:
     admin.executescript(
         """PUT 'mine:1' 1, secret 1; GRANT READ ON NAMESPACE main WHERE key LIKE 'mine:%' TO user;

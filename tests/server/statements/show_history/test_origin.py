@@ -67,6 +67,7 @@ def write_in_each_way(con):
     con.executescript("TRUNCATE w; DROP TABLE w")
 
 
+@pytest.mark.guarantee("time-travel")
 @pytest.mark.parametrize("place", ["memory", pytest.param("folder", marks=pytest.mark.long)])
 def test_each_way_to_write_records_the_origin(place, tmp_path):
     target = ":memory:" if place == "memory" else tmp_path
@@ -160,6 +161,7 @@ def test_a_repeated_request_may_have_another_origin():
         assert [one[:2] for one in origins(con)] == [("1.0", "1.0")]
 
 
+@pytest.mark.guarantee("time-travel")
 @pytest.mark.long
 def test_each_port_records_the_origin(ports, admin):
     admin.execute("PUT n 0")
@@ -252,6 +254,7 @@ def test_the_log_checkpoints_layers_and_backups_keep_the_origin(opener, tmp_path
     engine.close_now()
 
 
+@pytest.mark.guarantee("time-travel")
 @pytest.mark.long
 def test_the_origin_stays_with_the_history_and_not_with_the_pairs(tmp_path, monkeypatch):
     def is_stored():

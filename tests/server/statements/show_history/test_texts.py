@@ -109,6 +109,7 @@ def bare(message: Any) -> Any:
     return message
 
 
+@pytest.mark.guarantee("hints")
 @pytest.mark.long
 def test_the_shown_statements_of_the_golden_scripts_parse_back() -> None:
     requests = []
@@ -131,6 +132,7 @@ def test_the_shown_statements_of_the_golden_scripts_parse_back() -> None:
     assert not wrong, "\n".join(wrong)
 
 
+@pytest.mark.guarantee("confidentiality")
 @pytest.mark.long
 def test_no_value_of_the_golden_scripts_gets_into_a_text() -> None:
     def marked(node: Any) -> Any:

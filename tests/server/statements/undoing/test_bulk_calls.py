@@ -72,6 +72,7 @@ CALLS = {
 }
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize("end", [min, max])
 @pytest.mark.parametrize("name", CALLS)
 def test_the_hint_undoes_the_whole_call_and_nothing_else(con, tmp_path, name, end):

@@ -26,6 +26,7 @@ def merged(setup, mistake, later):
         return None if any(one.sqlstate != "00000" for one in notices) else str(store("SELECT n FROM t")[0][0])
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize("setup", [TABLE, DOCUMENT], ids=["table", "document"])
 @pytest.mark.parametrize(
     ("right", "wrong", "later", "expected"),
@@ -73,6 +74,7 @@ def test_an_upsert_that_inserts_is_an_addition_only_if_the_amount_is_not_rounded
     assert merged(TABLE.replace("#", "10"), "DELETE FROM t", later) == expected
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize(
     ("column", "later", "expected"),
     [

@@ -155,6 +155,7 @@ def check_read(con, mistake, reads, expected, repeats=5):
     assert affected(con, wrong) == ({} if expected == UNAFFECTED else dict.fromkeys(revisions, expected))
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize(("mistake", "reads", "expected"), READS, ids=lambda text: text[-40:])
 def test_exactly_the_readers_are_affected(con, mistake, reads, expected):
     check_read(con, mistake, reads, expected)
@@ -450,6 +451,7 @@ def test_purge_replaces_the_parts_with_the_key_by_the_whole_table(users, is_save
     assert certain.endswith(f"revision {readers[1]}") and possible.endswith(f"revision {readers[0]}")
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.parametrize("is_saved", [False, True])
 def test_purge_takes_the_hash_off_the_disk_at_once(tmp_path, monkeypatch, is_saved):
     monkeypatch.setattr(encoding, "_compressed", bytes)
@@ -482,6 +484,7 @@ def test_purge_reaches_prefixes_and_keys_that_never_had_a_row(users):
     assert stored_digests(users) == ["< *", "< *"]
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.parametrize(
     "ending",
     ["", "ALTER NAMESPACE users SET (history = '0s')", "DROP NAMESPACE users PURGE"],

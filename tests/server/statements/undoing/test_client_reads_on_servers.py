@@ -12,6 +12,7 @@ pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::kvql.ResultW
 READ_COMMITTED = "read committed"
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize(
     ("engine", "isolation"),
     [
@@ -59,6 +60,7 @@ def test_a_purge_during_read_committed_leaves_no_key(server_of):
         assert affected(con, wrong) == {reader: POSSIBLE}
 
 
+@pytest.mark.guarantee("confidentiality")
 def test_a_report_uses_only_the_reads_that_its_user_may_see(server_of):
     server = server_of("hashtable")
     server.drop_namespaces()

@@ -36,6 +36,7 @@ def three_groups(store):
     return undo
 
 
+@pytest.mark.guarantee("undo")
 def test_a_restored_field_does_not_hide_one_that_stays_wrong(store):
     store('PUT ann {"notes": ["x"], "facts": ["a", "b"]}')
     undo = store.happen('UPDATE ann {"notes": [], "facts": ["summary"]}')
@@ -46,6 +47,7 @@ def test_a_restored_field_does_not_hide_one_that_stays_wrong(store):
     assert (kept.sqlstate, saved.sqlstate) == (LATER_KEPT, DOUBT)
 
 
+@pytest.mark.guarantee("undo")
 def test_the_groups_come_in_order(store):
     result = store.first.result(three_groups(store) + MERGE)
     assert list(dict.fromkeys(groups(result))) == [NOT_UNDONE, COMPUTED, SAVED_AGAIN]

@@ -98,12 +98,14 @@ def check_loud(seed: int, folder: Path, length: int = 30) -> None:
             store("ROLLBACK")
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(9, soak=18)))
 def test_the_undo_gives_the_result_of_the_twin(seed: int, tmp_path: Path) -> None:
     check_exact(seed, tmp_path)
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(4, soak=10)))
 def test_each_form_counts_the_rows_that_differ_from_the_twin(seed: int, tmp_path: Path) -> None:

@@ -62,6 +62,7 @@ def check_quiet(subject, seed):
         assert not wrong and not doubts, (subject, seed, mishap.story[1:], wrong, doubts)
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize("subject", SUBJECTS)
 def test_no_pair_stays_wrong_in_silence(subject):
     for seed in range(enough(24, soak=400)):

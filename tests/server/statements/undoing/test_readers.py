@@ -96,6 +96,7 @@ def named(ask, notices):
     return sorted({row[0] for one in doubts for row in ask(one.hint)})
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story[-1][-50:])
 def test_exactly_the_readers_are_named(story, monkeypatch):
     monkeypatch.delattr(recorded, "_of_text")  # nothing parses the text of a new commit

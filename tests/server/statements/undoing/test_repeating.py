@@ -152,6 +152,7 @@ def test_an_index_that_was_only_rebuilt_is_dropped(store, later):
     assert store(INDEXES) == [(0,)]
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize("clause", ["DO NOTHING", "MERGE", "KEEP LATER"])
 def test_only_the_skipped_rows_are_retried(store, clause):
     revision = mistake(store, "UPDATE t SET plan = 'free'")
@@ -332,6 +333,7 @@ def test_an_undo_without_a_record_gets_a_warning(store, monkeypatch):
     assert Reason.UNRECORDED_UNDO not in reasons(store, f"{UNDO} AND revision > {revision}")
 
 
+@pytest.mark.guarantee("undo")
 def test_purge_leaves_no_trace_of_a_skipped_row(tmp_path):
     with kvql.connect(tmp_path, autocommit=True) as con:
         for number in (1, 2):

@@ -65,6 +65,7 @@ def spend(monkeypatch, share):
     return lambda work: monkeypatch.setattr(time, "monotonic", lambda: clock() + share * work.limit_s)
 
 
+@pytest.mark.guarantee("undo")
 def test_the_repair_commits_if_only_the_report_runs_out_of_time(store, monkeypatch):
     undo = store.release(["!UPDATE t SET price = 0", order(1)])
     with monkeypatch.context() as patch:
@@ -81,6 +82,7 @@ def test_affected_by_has_no_earlier_deadline(store, monkeypatch):
     assert len(store(f"SHOW HISTORY WHERE affected_by({store.revision - 2})")) == 2
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize("cancels", [False, True])
 def test_a_statement_that_ends_during_its_report_changes_nothing(store, monkeypatch, cancels):
     undo = store.release(["!UPDATE t SET price = 0", order(1)])

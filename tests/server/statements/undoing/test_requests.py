@@ -21,6 +21,7 @@ def store():
         yield made
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize("subject", against_oracle.SUBJECTS)
 @pytest.mark.parametrize("count", [4, pytest.param(enough(40, soak=2500), marks=pytest.mark.long)])
 def test_steps_agree_with_a_single_undo_and_the_oracle(subject, count):

@@ -99,6 +99,7 @@ def unreported(store, wrong, notices):
     return silent
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize("subject", ENTANGLED)
 def test_each_round_is_exact_or_reported(subject, tmp_path):
     results = []

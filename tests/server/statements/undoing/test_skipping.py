@@ -47,6 +47,7 @@ def test_a_swapped_table_keeps_its_rows(live: Store, skip: str) -> None:
     assert live(f"{error.hint}; SELECT (SELECT count(*) FROM live), (SELECT count(*) FROM live_old)") == [(7, 5)]
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize(
     ("accident", "later"),
     [
@@ -84,6 +85,7 @@ def test_a_new_card_gets_no_old_person() -> None:
         assert store(f"{undo}{SKIPS[0]}; SELECT * FROM people") == []
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize("skip", SKIPS)
 @pytest.mark.parametrize(
     ("move", "copies"),

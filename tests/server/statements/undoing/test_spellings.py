@@ -58,6 +58,7 @@ def merge(clients: Clients, bad: list[int]) -> tuple[dict[str, Any], set[str]]:
     return dict(clients.store.items()), set(re.findall(r"main key (\w+)", doubts))
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize("seed", range(enough(2, soak=120)))
 def test_merge_gives_the_result_of_the_twin_in_each_spelling(clients: Clients, seed: int) -> None:
     writes = story(seed)
@@ -68,6 +69,7 @@ def test_merge_gives_the_result_of_the_twin_in_each_spelling(clients: Clients, s
         assert merge(clients, play(clients, writes, chance))[0] == twin, writes
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize("seed", range(enough(2, soak=40)))
 def test_a_notice_names_each_pair_that_differs_from_the_twin(clients: Clients, seed: int) -> None:
     writes = [*story(4 * seed + 1), Write("add", "n1", "", 3, True), Write("add", "n1", "", 4, False)]

@@ -79,6 +79,7 @@ def as_release_09() -> Iterator[None]:
         yield
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize("subject", SUBJECTS)
 @pytest.mark.parametrize("count", [3, pytest.param(enough(40, soak=1000), marks=pytest.mark.long)])
 def test_steps_end_like_a_single_undo(subject: str, count: int) -> None:
@@ -126,6 +127,7 @@ def test_scenarios_that_once_failed(subject: str, seed: int, number: int, verdic
     assert play(subject, seed, number) is verdict
 
 
+@pytest.mark.guarantee("undo")
 @with_cancelling_changes
 @pytest.mark.parametrize(
     "script",

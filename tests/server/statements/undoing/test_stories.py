@@ -49,6 +49,7 @@ def state_of_twin(story: Story) -> dict[str, Any]:
         return twin.state()
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.parametrize("seed", range(enough(21, soak=60)))
 def test_the_undo_is_exact_or_names_the_conflict(seed: int, tmp_path: Path) -> None:
     """A third of the stores is in memory, and a third is restarted often, while six days pass."""
@@ -72,6 +73,7 @@ def test_the_undo_is_exact_or_names_the_conflict(seed: int, tmp_path: Path) -> N
         assert store.state() == state_of_twin(story)
 
 
+@pytest.mark.guarantee("undo")
 @pytest.mark.long
 @pytest.mark.parametrize(("seed", "wide_rows"), [(1, 1), (2, 1_000)])
 def test_a_killed_undo_happens_whole_or_not_at_all(seed: int, wide_rows: int, tmp_path: Path) -> None:

@@ -227,6 +227,7 @@ def test_each_engine_keeps_the_reads(server_of: Callable[[str], Server], engine:
         readers.check_repeated_statements(con)
 
 
+@pytest.mark.guarantee("undo")
 @readers.pytestmark
 def test_each_port_records_its_reads_and_hidden_commits_are_not_named() -> None:
     with started("--redis", "localhost:0", *HTTP) as server, server.connect("main") as con, connect(server) as postgres:

@@ -48,6 +48,7 @@ def _change(store: Watched, choose: random.Random) -> None:
     store.run(text)
 
 
+@pytest.mark.guarantee("watches")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("condition", CONDITIONS)

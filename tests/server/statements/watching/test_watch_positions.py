@@ -77,6 +77,7 @@ def failure(store: Watched, text: str, position: str) -> kvql.Error:
     return caught.value
 
 
+@pytest.mark.guarantee("watches")
 @pytest.mark.long
 def test_no_damage_leads_to_another_position() -> None:
     store = Watched(":memory:")
@@ -101,6 +102,7 @@ def test_no_damage_leads_to_another_position() -> None:
     store.close()
 
 
+@pytest.mark.guarantee("watches")
 def test_a_position_belongs_to_one_namespace_and_store(tmp_path: Path) -> None:
     store, other = Watched(str(tmp_path / "one")), Watched(str(tmp_path / "other"))
     for one in (store, other):  # both namespaces begin at the same revision

@@ -42,6 +42,7 @@ def change(connection: Any, choose: random.Random) -> None:
     )
 
 
+@pytest.mark.guarantee("watches")
 @pytest.mark.long
 def test_an_exact_copy_over_kill_9(tmp_path: Path) -> None:
     """The server is killed during the first load, after it, and in the middle of a large commit."""

@@ -116,6 +116,7 @@ def test_large_values_end_a_batch_early(client: Client) -> None:
     assert client.run("SELECT count(*) FROM main WHERE value = 0").rows == [(PAIRS - 200,)]
 
 
+@pytest.mark.guarantee("exact-writes")
 def test_two_at_once_change_each_pair_twice(server: Server) -> None:
     server.drop_namespaces()
     with open_client(server) as one, open_client(server) as two:
@@ -133,6 +134,7 @@ def test_two_at_once_change_each_pair_twice(server: Server) -> None:
         assert values(one) == [2] * PAIRS
 
 
+@pytest.mark.guarantee("exact-writes")
 @pytest.mark.long
 def test_a_killed_server_goes_on_where_it_was(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The client sends the statement again, and no pair is changed twice."""

@@ -225,6 +225,7 @@ def test_another_program_sees_the_commit_and_goes_on(con, tmp_path, history):
     assert con.execute("SELECT value FROM other").fetchall() == [(2,)]
 
 
+@pytest.mark.guarantee("atomicity")
 def test_a_full_disk_fails_only_the_statement(con, commits, tmp_path, monkeypatch):
     def full(self):
         self.writer.end_file()

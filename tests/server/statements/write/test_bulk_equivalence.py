@@ -24,6 +24,7 @@ def test_a_few_statements(tmp_path, seed):
     assert compare(tmp_path, seed, rounds=3).keys() >= USUAL_STAGES
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.long
 def test_bulk_commits_store_what_small_ones_do(tmp_path):
     stages = set()
@@ -33,6 +34,7 @@ def test_bulk_commits_store_what_small_ones_do(tmp_path):
     assert stages == ALL_STAGES
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3, 3 + enough(1, soak=8)))
 def test_on_a_server(tmp_path, seed):

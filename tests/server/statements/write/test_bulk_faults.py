@@ -84,6 +84,7 @@ def before_each(operations, hook):
         yield
 
 
+@pytest.mark.guarantee("atomicity")
 def test_a_kill(trial):
     def copy_files(*_):
         """Keep what a killed process would leave. That excludes its temporary files, which have no names."""
@@ -150,6 +151,7 @@ def _overwrites(target, *arguments):
     return offset + len(data) <= target.size()
 
 
+@pytest.mark.guarantee("atomicity")
 @pytest.mark.parametrize("lasts", enough([True], soak=[True, False]))
 def test_a_full_disk(trial, lasts):
     with trial.fresh_copy() as con:
@@ -171,6 +173,7 @@ def test_a_full_disk(trial, lasts):
     assert failures or not lasts or trial.name == "import"
 
 
+@pytest.mark.guarantee("atomicity")
 @pytest.mark.parametrize(
     "operation", [(TemporaryFile, "write"), (LocalWork, "turn")], ids=["full_disk", "cancellation"]
 )

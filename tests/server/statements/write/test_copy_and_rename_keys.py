@@ -114,6 +114,7 @@ def run_against_model(connection: Any, seed: int, rounds: int) -> None:
         connection.execute(f"DELETE FROM {target} WHERE length(key) > 5")
 
 
+@pytest.mark.guarantee("exact-writes")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(2, soak=20)))
 @pytest.mark.parametrize("spills", [False, True])
@@ -124,6 +125,7 @@ def test_random_statements(seed: int, spills: bool, tmp_path: Path, monkeypatch:
         run_against_model(connection, seed, 8 if spills else 30)
 
 
+@pytest.mark.guarantee("exact-writes")
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ["hashtable", "etcd", "mongodb"])
 def test_random_statements_on_a_server(engine: str, server_of: Callable[[str], Server]) -> None:

@@ -56,6 +56,7 @@ def insert(con):
     return con.execute("INSERT INTO orders (what) VALUES (?) RETURNING id", [None]).fetchone()[0]
 
 
+@pytest.mark.guarantee("serializability")
 @pytest.mark.parametrize("column", COLUMNS)
 def test_uncommitted_rows_leave_the_sequence_alone(connect, column):
     con = with_orders(connect(), column)
@@ -172,6 +173,7 @@ def test_a_killed_process_leaves_the_sequence_alone(tmp_path):
         assert insert(con) == 2
 
 
+@pytest.mark.guarantee("serializability")
 @pytest.mark.long
 @pytest.mark.parametrize("connect", STORES[1:], indirect=True)
 def test_concurrent_transactions_commit_distinct_numbers(connect):

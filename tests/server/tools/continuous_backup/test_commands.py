@@ -183,6 +183,7 @@ def test_a_server_starts_and_watches_its_follower(backup, tmp_path):
     assert rows(server.data) == [(1,), (2,), (3,), (4,)]
 
 
+@pytest.mark.guarantee("backup-protection")
 @pytest.mark.long
 def test_a_new_store_does_not_replace_the_backup_of_a_lost_one(backup, tmp_path):
     filled(tmp_path / "lost").close()

@@ -37,6 +37,7 @@ def s3(monkeypatch):
         yield server
 
 
+@pytest.mark.guarantee("backups")
 def test_a_restore_reads_in_parallel_and_outlasts_errors(s3, con, data, tmp_path, monkeypatch):
     monkeypatch.setattr(sending, "PIECE_BYTES", 1000)
     succeeds("backup", data, s3.url, "--no-encryption")
@@ -128,6 +129,7 @@ def test_a_table_is_sent_compressed(data, backup):
     assert sum(path.stat().st_size for path in backup.objects()) < 0.4 * plain
 
 
+@pytest.mark.guarantee("backups")
 @pytest.mark.parametrize(("name", "key"), [("plain", None), ("encrypted", KEY)])
 def test_a_backup_of_format_1_is_restored_and_continued(name, key, data, tmp_path):
     """Release 0.5.0 wrote it: a table of 20 rows, and then a second point without the last five."""
@@ -187,6 +189,7 @@ def failing(count, error, matches):
     return lambda request: left.pop() if left and matches(request) else None
 
 
+@pytest.mark.guarantee("backups")
 @pytest.mark.parametrize("code", ["", "NoSuchKey"])
 def test_a_passing_404_never_changes_what_is_restored(code, s3, moments, tmp_path):
     for number, count, as_of in itertools.product(range(2, 6), (1, 2, 4), moments[3]):
@@ -210,6 +213,7 @@ def test_verify_outlasts_404s_at_any_request(s3, moments):
         assert succeeds("verify", s3.url).splitlines()[-1] == expected
 
 
+@pytest.mark.guarantee("backups")
 @pytest.mark.parametrize("code", ["", "NoSuchKey"])
 def test_a_missing_object_is_reported_without_retries(code, s3, moments):
     name = max(name for name in s3.objects if "/pieces/" in name)

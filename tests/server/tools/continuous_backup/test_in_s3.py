@@ -89,6 +89,7 @@ def test_errors_name_the_cause_without_secrets(port, con, data, tmp_path, monkey
     assert "no S3 credentials found" in run("verify", url_at(port, "a")).output
 
 
+@pytest.mark.guarantee("backups")
 def test_kills_at_random_steps(port, tmp_path):
     backups.run(tmp_path, url_at(port, "kills"), seed=2, rounds=range(enough(1, soak=3)))
 

@@ -6,6 +6,7 @@ from tests.repetitions import enough
 from tests.soak import backups
 
 
+@pytest.mark.guarantee("backups")
 @pytest.mark.long
 @pytest.mark.timeout(400)
 def test_each_restore_equals_the_store_at_one_revision(tmp_path):

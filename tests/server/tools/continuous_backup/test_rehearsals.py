@@ -65,6 +65,7 @@ def followed(backup, folder, interval_s=None):
         outcome.result()
 
 
+@pytest.mark.guarantee("backup-protection")
 def test_a_silent_store_keeps_its_backup(second, data, backup, tmp_path):
     age(backup)
     copied = shutil.copytree(data, tmp_path / "copied")

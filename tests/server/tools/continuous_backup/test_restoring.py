@@ -19,6 +19,7 @@ def now():
     return time.time_ns() // 1000
 
 
+@pytest.mark.guarantee("backups")
 @pytest.mark.parametrize("saves", [False, True])
 @pytest.mark.parametrize("follows", [False, True])
 def test_each_revision_and_time_comes_back_with_its_history(con, data, backup, tmp_path, follows, saves):

@@ -21,6 +21,7 @@ def has(backup, text):
     return any(text in opened(f"pieces/{path.name}", path.read_bytes()) for path in backup.objects("pieces"))
 
 
+@pytest.mark.guarantee("backup-protection")
 def test_a_point_ends_a_period_after_it_was_replaced(con, data, backup, tmp_path, monkeypatch):
     monkeypatch.setattr(in_folder, "PAGE_NAMES", 2)
     for n in range(4):
@@ -70,6 +71,7 @@ def test_erasing_at_once_ignores_the_clock_of_the_far_end_and_is_not_remembered(
     assert backup.send(data).keep_s == 30 * 86_400 and numbers(backup) == [3, 4]
 
 
+@pytest.mark.guarantee("backup-protection")
 @pytest.mark.long
 def test_retention_between_any_two_calls_of_a_restore_does_it_no_harm(con, data, backup, tmp_path):
     reader = Backup(backup.folder)

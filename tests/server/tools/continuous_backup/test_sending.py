@@ -27,6 +27,7 @@ def test_only_what_the_backup_lacks_is_sent(con, data, backup, tmp_path, monkeyp
     assert rows(tmp_path / "back") == rows(data)
 
 
+@pytest.mark.guarantee("backups")
 def test_an_idle_store_sends_nothing(con, data, backup):
     with backup.writer(data) as writer:
         writer.send()
@@ -75,6 +76,7 @@ def test_a_point_whose_answer_is_lost_is_not_taken_for_another_writer(con, data,
     assert rows(tmp_path / "back") == rows(data)
 
 
+@pytest.mark.guarantee("backups")
 @pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="needs /proc")
 def test_a_frozen_far_end_holds_no_file_and_is_reported(con, data, backup, tmp_path, monkeypatch):
     thawed = threading.Event()
@@ -120,6 +122,7 @@ def test_a_folder_that_is_gone_is_not_created_again(con, data, backup, tmp_path)
     assert rows(tmp_path / "back") == rows(data)
 
 
+@pytest.mark.guarantee("backups")
 @pytest.mark.parametrize("key", [None, KEY])
 def test_each_damaged_object_is_noticed_and_a_missing_one_is_sent_again(con, data, tmp_path, key):
     backup = Backup(tmp_path / "far", key)
@@ -154,6 +157,7 @@ def test_a_damaged_newest_point_stops_neither_the_backup_nor_an_earlier_restore(
     assert (len(rows(tmp_path / "earlier")), len(rows(tmp_path / "back"))) == (200, 199)
 
 
+@pytest.mark.guarantee("backup-protection")
 def test_with_a_key_every_object_is_encrypted(con, data, tmp_path):
     backup = Backup(tmp_path / "far", KEY)
     con.execute("UPDATE t SET v = 'secret' WHERE id = 1")
@@ -181,6 +185,7 @@ def test_a_far_end_that_overwrites_is_refused(con, data, backup):
     assert backup.objects() == []
 
 
+@pytest.mark.guarantee("backups")
 @pytest.mark.parametrize("damage", ["bit", "missing", "given up"])
 def test_damaged_history_is_left_out_and_named(con, data, backup, tmp_path, damage):
     file = max(data.glob("history-*"), key=lambda one: one.stat().st_size)
@@ -211,6 +216,7 @@ def test_damaged_rows_make_no_point(con, data, backup, pattern, monkeypatch):
 # ── one writer ────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.guarantee("backup-protection")
 def test_a_second_writer_and_another_store_are_refused(con, data, backup, tmp_path):
     filled(tmp_path / "other", 1).close()
     with backup.writer(data) as writer:
@@ -301,6 +307,7 @@ def test_the_lock_of_an_earlier_release_is_recognised(con, data, backup):
     assert not marker_files.is_same_lock(point.lock_id, f"{status.st_ino}-{status.st_ctime_ns + 1}")
 
 
+@pytest.mark.guarantee("backup-protection")
 def test_a_restored_store_goes_on_without_harm_to_the_points(con, data, backup, tmp_path):
     base_revision = backup.send(data).revision
     for n in range(3):

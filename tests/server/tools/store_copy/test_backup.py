@@ -120,6 +120,7 @@ def written(revision: int) -> dict[str, int]:
     return {**last, "hot": revision} if revision else last
 
 
+@pytest.mark.guarantee("backups")
 @pytest.mark.long
 @pytest.mark.parametrize("mode", ["always", "interval"])
 def test_backups_while_others_write(tmp_path: Path, writers: Callable[[str], Writers], mode: str) -> None:
@@ -206,6 +207,7 @@ def a_checkpoint_in_steps(engine: HashTableEngine) -> Iterator[None]:
             time.sleep(0.001)
 
 
+@pytest.mark.guarantee("backups")
 @both_formats
 @pytest.mark.long
 @pytest.mark.usefixtures("without_syncs")
@@ -462,6 +464,7 @@ def test_a_backup_is_not_inside_a_store(store: Path) -> None:
     assert not list(store.glob("backup*"))
 
 
+@pytest.mark.guarantee("backups")
 @pytest.mark.parametrize("damage", ["bit", "cut", "missing", "magic"])
 def test_damaged_history_is_left_out_and_named(tmp_path: Path, damage: str) -> None:
     folder = tmp_path / "store"

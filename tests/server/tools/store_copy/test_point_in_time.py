@@ -115,6 +115,7 @@ def test_a_wrong_point_is_refused(point: str, code: int, message: str, shop: kvq
     assert done.exit_code == code and message in done.output
 
 
+@pytest.mark.guarantee("backups")
 def test_an_old_backup_is_read_with_its_history_and_does_not_change(tmp_path: Path) -> None:
     store = TimedStore("hashtable", tmp_path)  # its clock is months behind
     store("PUT k 1")

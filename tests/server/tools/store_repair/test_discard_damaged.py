@@ -105,6 +105,7 @@ def is_reported(key, output):
     return any(first <= key <= last for first, last in ranges)
 
 
+@pytest.mark.guarantee("repair")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(40))
 def test_a_random_block_costs_only_its_own_pairs(tmp_path, monkeypatch, seed):
@@ -162,6 +163,7 @@ def test_no_old_value_returns_if_the_hash_table_is_damaged_too(tmp_path):
     assert [key for key, value in readable(tmp_path).items() if value] == KEYS[:10] + KEYS[41:100]
 
 
+@pytest.mark.guarantee("repair")
 @pytest.mark.long
 def test_a_power_loss_leaves_the_store_damaged_or_repaired():
     whole = Disk()
@@ -244,6 +246,7 @@ def test_tables_indexes_history_and_backups_work_afterwards(shop, tmp_path):
             assert con.execute("SELECT count(mail) FROM customers").fetchone() == (count,)
 
 
+@pytest.mark.guarantee("repair")
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("storage", "flags", "message"),
@@ -358,6 +361,7 @@ def test_replaying_a_spare_log_loses_no_pairs_and_keeps_the_older_history(tmp_pa
     assert run(commands.verify, folder).exit_code == 0
 
 
+@pytest.mark.guarantee("repair")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_the_other_pairs_keep_their_history(tmp_path, monkeypatch, seed):
@@ -398,6 +402,7 @@ def test_the_other_pairs_keep_their_history(tmp_path, monkeypatch, seed):
     assert run(commands.verify, tmp_path).exit_code == 0
 
 
+@pytest.mark.guarantee("repair")
 @pytest.mark.long
 def test_the_history_ends_if_the_log_has_overwritten_a_lost_value(shop):
     with kvql.connect(shop, autocommit=True) as con:

@@ -76,6 +76,7 @@ def write_randomly(folder, rng, without_history):
     return logged
 
 
+@pytest.mark.guarantee("repair")
 @pytest.mark.parametrize("seed", range(enough(16, soak=400)))
 def test_a_random_directory_costs_only_the_namespaces_in_its_layer(tmp_path, monkeypatch, seed):
     rng = random.Random(seed)

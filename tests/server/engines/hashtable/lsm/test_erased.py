@@ -48,6 +48,7 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.parametrize(
     "statements",
     [
@@ -80,6 +81,7 @@ def test_a_program_that_is_killed_before_its_checkpoint(folder: Path) -> None:
     assert not has_secret(folder)
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.parametrize(
     ("statements", "minutes"),
     [

@@ -152,6 +152,7 @@ def rest_due(engine: Any, clock: ManualClock) -> list[Delete]:
     return due
 
 
+@pytest.mark.guarantee("consistent-results")
 @seeds(enough(2, soak=8), quick=0)
 def test_the_answers_are_those_of_a_store_in_memory(open_folder: Opener, seed: int) -> None:
     with_tiny_layers(lambda: compare_with_memory(open_folder, seed))
@@ -193,6 +194,7 @@ def lose_power_during_merges() -> None:
     assert left == {layer.name for layer in engine._saver.stack.layers} and engine._saver.stack.depth == 1
 
 
+@pytest.mark.guarantee("durability")
 @pytest.mark.long
 def test_a_merge_goes_on_after_a_power_loss_at_any_call() -> None:
     with_tiny_layers(lose_power_during_merges)
@@ -283,6 +285,7 @@ def damage_bytes(open_folder: Opener = as_program, count: int = 120) -> None:
     assert errors > count // 4
 
 
+@pytest.mark.guarantee("corruption")
 @pytest.mark.long
 @pytest.mark.parametrize(("open_folder", "count"), [case(as_server, 20), case(as_program, 120, is_long=True)])
 def test_damage_is_reported_and_never_answered_from_an_older_layer(open_folder: Opener, count: int) -> None:
@@ -374,6 +377,7 @@ def test_copies_have_the_same_content(folder: Path, tmp_path: Path) -> None:
     assert not list(folder.glob("layer-*")) and total(folder) == (1000, 500_501)
 
 
+@pytest.mark.guarantee("upgrades")
 @pytest.mark.long
 @pytest.mark.parametrize("made", STORES, ids=lambda path: path.name)
 def test_an_interrupted_conversion_loses_nothing(made: Path, tmp_path: Path) -> None:

@@ -61,6 +61,7 @@ def test_clients_change_the_same_pairs_in_layers(server: Server) -> None:
     assert not list(server.data.glob("checkpoint-*"))
 
 
+@pytest.mark.guarantee("corruption")
 def test_damage_fails_only_the_statements_that_read_it(server: Server) -> None:
     layers = [Layer.open(OsReader(), str(path)) for path in sorted(server.data.glob("layer-*"))]
     layer = next(layer for layer in layers if "shop" in layer.sections and layer.sections["shop"].parts)

@@ -92,6 +92,7 @@ def test_a_small_namespace_joins_no_large_layer(count):
     assert layer.size < FILE_BYTES // 3
 
 
+@pytest.mark.guarantee("erasure")
 @both_ways
 def test_erasure_rewrites_only_the_layers_with_ended_values(open_folder):
     store = Aging(open_folder)
@@ -138,6 +139,7 @@ def test_closing_erases_what_has_ended_since_an_erasure_began():
     assert not store.contains("first k1900")
 
 
+@pytest.mark.guarantee("erasure")
 def test_steps_are_bounded_and_keep_up_with_scattered_changes():
     store, rng = Aging(as_program), random.Random(0)
     size, written = sum(store.layers.values()), 0
@@ -202,6 +204,7 @@ def age_and_compare(open_folder=as_program, seed=0, rounds=60):
     assert examine(store.disk, "/store").findings == []
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.long
 @seeds(enough(2, soak=4), quick=0)
 def test_merges_keep_the_pairs_and_the_deadlines(open_folder, seed, monkeypatch):
@@ -284,6 +287,7 @@ def removed_layers(folder):
     return [target for target in targets if target.startswith(str(folder)) and target.endswith(".kvt (deleted)")]
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 @pytest.mark.parametrize("read_only", [False, True])

@@ -136,6 +136,7 @@ def half(request, tmp_path, monkeypatch):
     made.engine.close_now()
 
 
+@pytest.mark.guarantee("full-disk")
 @pytest.mark.long
 def test_erasure_waits_for_room_and_writes_go_on(half, caplog):
     saved = half.manifest.revision
@@ -177,6 +178,7 @@ def test_a_failed_step_removes_its_files(half):
     assert not says_it_waits(half.folder)
 
 
+@pytest.mark.guarantee("full-disk")
 @pytest.mark.long
 def test_scattered_changes_go_on_in_a_store_that_fills_most_of_its_disk(half):
     half.convert()
@@ -202,6 +204,7 @@ def test_history_leaves_room_for_merges(half):
     assert half.engine._saver.stack.bytes < 14 * MIB
 
 
+@pytest.mark.guarantee("full-disk")
 def test_a_store_that_an_interrupted_merge_has_filled_opens(half, monkeypatch):
     monkeypatch.setattr(half.engine.runner, "before_close", lambda: None)
     half.engine.close_now()
@@ -276,6 +279,7 @@ def test_programs_on_a_half_full_disk(tmp_path, monkeypatch):
     assert not (has_secret(tmp_path) or says_it_waits(tmp_path))
 
 
+@pytest.mark.guarantee("erasure")
 @pytest.mark.long
 def test_a_server_on_a_half_full_disk(tmp_path):
     prefix = (sys.executable, "-m", small_disk.__name__, str(tmp_path / "data"), str(40 * MIB))

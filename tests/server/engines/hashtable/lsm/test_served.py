@@ -75,6 +75,7 @@ async def answers(engine: Any, snapshot: Any, seed: float) -> list[Any]:
     return found
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 4))])
 async def test_answers_are_right_beside_saves_merges_and_loads(seed: int) -> None:
@@ -156,6 +157,7 @@ def stored() -> Iterator[tuple[Any, Disk, ManualClock]]:
     engine.close_now()
 
 
+@pytest.mark.guarantee("progress")
 async def test_the_event_loop_touches_no_layer(stored: tuple[Any, Disk, ManualClock]) -> None:
     engine, disk, clock = stored
     list(engine.indexes.complete("a", "rest"))
@@ -233,6 +235,7 @@ def has_secret(disk: Disk) -> bool:
     return any(b"secret 1" in inode.data for inode in disk.names_now.values())
 
 
+@pytest.mark.guarantee("erasure")
 def test_values_leave_the_disk_within_the_interval(stored: tuple[Any, Disk, ManualClock]) -> None:
     engine, disk, clock = stored
     engine.keep_history("b", 100_000_000, 1 << 20)

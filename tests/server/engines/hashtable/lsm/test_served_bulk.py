@@ -244,6 +244,7 @@ async def recovered(disk, clock):
     return is_done
 
 
+@pytest.mark.guarantee("atomicity")
 @pytest.mark.long
 @pytest.mark.parametrize("sync", ["always", "checkpoint"])
 async def test_it_is_whole_or_missing_after_a_crash_at_each_change_of_the_disk(sync):
@@ -259,6 +260,7 @@ async def test_it_is_whole_or_missing_after_a_crash_at_each_change_of_the_disk(s
     engine.close_now()
 
 
+@pytest.mark.guarantee("atomicity")
 @pytest.mark.long
 @pytest.mark.parametrize("first", range(0, 90, 3))
 async def test_a_full_disk_fails_only_this_commit(first):

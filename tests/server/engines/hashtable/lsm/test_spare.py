@@ -61,6 +61,7 @@ def full(request, tmp_path, monkeypatch):
     made.engine.close_now()
 
 
+@pytest.mark.guarantee("full-disk")
 def test_a_full_store_opens_again_and_can_be_emptied(full):
     assert DISK_BYTES - full.disk.used >= SPARE_BYTES
     full.engine.close_now()

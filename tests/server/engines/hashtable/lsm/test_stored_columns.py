@@ -85,6 +85,7 @@ def test_layers_without_columns_give_the_same_answers(tmp_path, monkeypatch):
         assert table_of(tmp_path).in_layers is not None
 
 
+@pytest.mark.guarantee("corruption")
 @pytest.mark.long
 def test_a_damaged_column_costs_no_answer_and_is_reported(tmp_path, caplog):
     [path] = filter(column_offsets, fill(tmp_path).glob("*.kvt"))
@@ -111,6 +112,7 @@ def _without_one(values, complete, known):
     return (column for column in packed.columns_of(values, complete, known) if column[0] != ("g",))
 
 
+@pytest.mark.guarantee("corruption")
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("fault", "reason"),

@@ -92,6 +92,7 @@ def compare_with_memory(seed: int = 0, steps: int = 300) -> None:
     assert stored > steps // 3 and refused > 5
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(1, soak=6)))
 def test_the_answers_are_those_of_indexes_in_memory(seed: int) -> None:
@@ -181,6 +182,7 @@ def test_indexes_stay_within_the_budget(folder: Path, monkeypatch: pytest.Monkey
         assert sum(index.bytes for index in indexes) < 1 << 18
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.long
 def test_old_values_and_dropped_indexes_leave_the_disk(folder: Path) -> None:
     with kvql.connect(folder, autocommit=True) as con:

@@ -11,6 +11,7 @@ from tests.server.frontends.local.test_concurrent_index import PLAIN, UNIQUE, ch
 from tests.servers import Server
 
 
+@pytest.mark.guarantee("durability")
 @pytest.mark.long
 def test_a_server_that_is_killed_after_create_index_has_saved_it(tmp_path):
     server = Server(tmp_path).start()

@@ -47,6 +47,7 @@ def confirm(console):
     expect(console["dialog"]).to_have_count(0)
 
 
+@pytest.mark.guarantee("write-budgets")
 def test_accept_leaves_out_commits_that_were_not_shown(console, agent):
     update(agent, *range(1, 23))
     console.press("Alt+a")
@@ -64,6 +65,7 @@ def test_accept_leaves_out_commits_that_were_not_shown(console, agent):
     expect(console[".diff ins"]).to_have_text(["24"])
 
 
+@pytest.mark.guarantee("write-budgets")
 def test_undo_leaves_out_commits_that_were_not_shown(console, admin, agent):
     update(agent, 1)
     update(admin, 100)

@@ -18,6 +18,7 @@ MARKUP = "<img src=x onerror=alert(1)></script>"
 TURNED = "abc\u202egnp.exe"
 
 
+@pytest.mark.guarantee("http-responses")
 def test_hostile_data_stays_text(console, admin):
     def check(selector):
         expect(console[selector]).to_contain_text(MARKUP)

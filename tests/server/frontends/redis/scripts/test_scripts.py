@@ -46,6 +46,7 @@ def children(door: Door) -> list[subprocess.Popen[bytes]]:
 # ── one transaction ───────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.guarantee("redis-clients")
 async def test_a_failed_script_writes_and_publishes_nothing(door: Door) -> None:
     wire, listening = await door.log_in(), await door.log_in()
     await listening("SUBSCRIBE news")
@@ -65,6 +66,7 @@ async def test_a_caught_error_undoes_only_its_command(door: Door) -> None:
     assert b"invalid key" in error and value == await wire("GET a") == b"1"
 
 
+@pytest.mark.guarantee("redis-clients")
 async def test_a_script_is_repeated_after_a_conflict(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
     wire, other, listening, engine = await door.log_in(), await door.log_in(), await door.log_in(), door.here.engine
     await wire("SET n 0")
@@ -83,6 +85,7 @@ async def test_a_script_is_repeated_after_a_conflict(door: Door, monkeypatch: py
     assert await listening("PING") == [b"pong", b""]
 
 
+@pytest.mark.guarantee("redis-clients")
 @pytest.mark.long
 async def test_many_clients_count_on_one_key(door: Door) -> None:
     root = await door.log_in("root")
@@ -111,6 +114,7 @@ async def test_scripts_inside_transactions(door: Door) -> None:
 # ── rights and the sandbox ────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.guarantee("privileges")
 async def test_a_script_has_the_rights_of_its_user(door: Door) -> None:
     root, ann = await door.log_in("root"), await door.log_in()
     await root("MSET secret 1 ann1 2")
@@ -131,6 +135,7 @@ async def test_users_share_neither_scripts_nor_processes(door: Door) -> None:
     assert len(children(door)) == 2
 
 
+@pytest.mark.guarantee("privileges")
 async def test_what_a_script_cannot_reach(door: Door) -> None:
     wire = await door.log_in()
     for name in HIDDEN.split():

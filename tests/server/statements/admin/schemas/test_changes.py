@@ -120,6 +120,7 @@ def test_as_of_shows_the_earlier_label_in_its_order(con):
     assert found.fetchall() == [("new",), ("done",)]
 
 
+@pytest.mark.guarantee("serializability")
 @pytest.mark.parametrize("step", [1, -1])
 @pytest.mark.parametrize(
     "statements",

@@ -24,6 +24,7 @@ def is_gone(connection) -> bool:
     return True
 
 
+@pytest.mark.guarantee("rollback")
 def test_only_its_session_sees_it(port):
     with connect(port) as other:
         with connect(port) as own:
@@ -97,6 +98,7 @@ def test_another_program_drops_it_only_after_a_crash(tmp_path):
         assert is_gone(other)
 
 
+@pytest.mark.guarantee("rollback")
 @pytest.mark.long
 def test_the_limit_of_a_user_and_a_crash_of_the_server(monkeypatch):
     monkeypatch.setenv("KVQL_SERVER_TEMP_BYTES_MAX", "100000")

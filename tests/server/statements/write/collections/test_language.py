@@ -138,6 +138,7 @@ async def test_a_waiting_task_lets_others_run_and_can_be_cancelled():
         assert await store.pull("q") == 2
 
 
+@pytest.mark.guarantee("queues")
 def test_programs_share_a_queue_in_a_folder(tmp_path):
     worker = """import kvql, sys
 with kvql.open(sys.argv[1]) as store:

@@ -121,6 +121,7 @@ def test_a_wait_outlasts_the_statement_timeout(server, admin, postgres, monkeypa
         assert refused.value.sqlstate == "57014"
 
 
+@pytest.mark.guarantee("queues")
 def test_nothing_is_popped_for_a_client_that_has_left(admin, postgres):
     postgres.pgconn.send_query(b"POP q WAIT 1h")
     wait_until(lambda: waiting(admin) == 1)

@@ -72,6 +72,7 @@ def imported(folder, table, file):
     return outcome, rows, rejected.exists() and rejected.read_text()
 
 
+@pytest.mark.guarantee("consistent-results")
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("kind", MEMBERS)
 def test_columns_store_what_single_rows_do(tmp_path, monkeypatch, kind):
