@@ -77,6 +77,22 @@ def test_every_function_is_told() -> None:
     assert names.difference(topics) <= signs
 
 
+@pytest.mark.parametrize(("first", "other"), [("year", "month"), ("dayname", "monthname")])
+def test_functions_that_share_an_entry_are_not_called_aliases(first: str, other: str) -> None:
+    topics = {names[0]: topic for kind, names, *topic in TOPICS if kind == "function"}
+    assert topics[other] == topics[first]
+    lines = (FOLDER / "functions.md").read_text(encoding="utf-8").splitlines()
+    [entry] = [line for line in lines if line.startswith(f"- **`{first}(")]
+    assert f"{other}(time)" in entry
+    assert "also call it" not in entry
+
+
+def test_an_alias_is_listed_with_its_function() -> None:
+    texts = {names[0]: text for kind, names, _, text, _ in TOPICS if kind == "function"}
+    assert texts["ceiling"] == "Another name for ceil."
+    assert "You can also call it as `ceiling`." in (FOLDER / "functions.md").read_text(encoding="utf-8")
+
+
 def test_every_example_of_a_function_gives_a_value() -> None:
     shown = [line for kind, *_, lines in TOPICS if kind in ("function", "aggregate", "operator") for line in lines]
     assert shown and not [line for line in shown if re.search("→ (error|not carried out)", line)]

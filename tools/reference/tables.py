@@ -3,6 +3,7 @@ functions, results from running the examples."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from datetime import date, timedelta
 from typing import Any, Final
@@ -154,9 +155,18 @@ def functions() -> str:
     )
 
 
+def aliases(entry: dict[str, Any]) -> list[str]:
+    """Return the other names of a function.
+
+    A name with a signature of its own, as in ``year(time), month(time)``, is a different function in the same entry.
+    """
+    with_signature = re.findall(r"(\w+)\(", entry.get("signature", ""))
+    return [name for name in entry.get("also", ()) if name not in with_signature]
+
+
 def description(entry: dict[str, Any]) -> str:
-    """Return the text of a function, with its other names."""
-    *first, last = [*map(_code, entry.get("also", ()))] or [""]
+    """Return the text of a function, with its aliases."""
+    *first, last = [*map(_code, aliases(entry))] or [""]
     if first:
         return f"{entry['text']} You can also call it as {', '.join(first)} or {last}."
     if last:

@@ -13,7 +13,7 @@ from kvql import errors
 from tools.reference import examples
 from tools.reference.functions import entries as of_subject
 from tools.reference.statements import ROOT, read_toml
-from tools.reference.tables import ROWS, description, results, sqlstates
+from tools.reference.tables import ROWS, aliases, description, results, sqlstates
 
 OUT: Final = ROOT / "kvql" / "_gen" / "topics.py"
 _LINK: Final = re.compile(r"\[([^]]*)\]\([^)]*\)")
@@ -70,7 +70,10 @@ def _by_name(kind: str, entry: dict[str, Any], heading: str, text: str, shown: t
     """Yield a topic for each name of a function."""
     yield kind, (entry["name"],), heading, text, shown
     for name in entry.get("also", ()):
-        yield kind, (name,), heading.replace(entry["name"], name), f"Another name for {entry['name']}.", shown
+        if name in aliases(entry):
+            yield kind, (name,), heading.replace(entry["name"], name), f"Another name for {entry['name']}.", shown
+        else:
+            yield kind, (name,), heading, text, shown
 
 
 def _described(
