@@ -64,6 +64,13 @@ class Loop(asyncio.SelectorEventLoop):
         if self._sharing is not None and isinstance(fd, socket.socket):
             self._sharing.share(fd)
 
+    def _remove_reader(self, fd: Any) -> bool:
+        """Stop watching a socket, which gRPC may have removed and closed in another thread since its last event."""
+        try:
+            return bool(super()._remove_reader(fd))  # type: ignore[misc]  # private, and the same in Python 3.11 to 3.14
+        except (KeyError, ValueError):
+            return False
+
     def lead(self) -> None:
         """Receive gRPC's events in this thread for the rest of the call, which must not run the application's code."""
         if self._sharing is not None:

@@ -111,3 +111,21 @@ def test_no_event_is_lost_between_threads_and_an_asyncio_loop(server_of, monkeyp
         outcomes = pool.map(pass_items_on, range(threads))
         asyncio.run(select_in_asyncio())
         list(outcomes)
+
+
+def test_an_event_of_a_socket_that_was_closed_meanwhile_is_ignored():
+    """gRPC closes its shared socket in the thread that closes the last channel."""
+    loop = Loop()
+    reader, writer = socket.socketpair()
+    calls = []
+    loop.add_reader(reader, calls.append, "read")
+    writer.send(b"x")
+    events = loop._selector.select(1)
+    assert events
+    loop.remove_reader(reader)
+    reader.close()
+    writer.close()
+
+    loop._process_events(events)
+    loop.end()
+    assert not calls
