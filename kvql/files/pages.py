@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias
@@ -147,6 +147,8 @@ class Findings:
     """For a query, the columns whose dates must be converted if they are stored. Each function starts to do so."""
     header_hint: str = ""
     """Set if a row that is read as data may be a header, which would explain words among numbers."""
+    header_line: Callable[[Collection[str]], int | None] | None = None
+    """Set if the header was guessed. Given the names of missing columns, it finds a later line that has them."""
     has_lines: bool = False
     """Whether no two rows start on the same line."""
     is_export: bool = False

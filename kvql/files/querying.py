@@ -142,8 +142,19 @@ class Files:
             names = {name for opened in self._inputs.values() for name in opened.rows.message.columns}
             if "column1" in names and "column0" not in names:
                 error.hint = "columns are numbered from 1, so write column1 for the first and column2 for the second"
-        if self._sheet_hints and error.sqlstate == errors.UNKNOWN_COLUMN:
-            error.hint = join_hints([error.hint, self._sheet_hints[0]])
+        if error.sqlstate == errors.UNKNOWN_COLUMN:
+            error.hint = self._header_hint() or join_hints([error.hint, *self._sheet_hints[:1]]) or None
+
+    def _header_hint(self) -> str | None:
+        """Suggest another header if a line that is read as data names a column that the statement is missing."""
+        for opened in self._inputs.values():
+            missing = {path[-1] for path in column_paths(self._whole) if path}
+            missing -= set(map(str.lower, opened.rows.message.columns))
+            for file in opened.files.values():
+                if file.header_line is not None and (line := file.header_line(missing)):
+                    hint = f"line {line} has that name; to use it as the header, " + add_option("skip", line - 1)
+                    return in_source(hint, opened.source)
+        return None
 
     def _add_notices(self, opened: _Opened) -> None:
         notices = _notices(opened.files, opened.name, opened.used)

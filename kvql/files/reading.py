@@ -149,6 +149,7 @@ class DataFile:
             rows = rows_of(self._source, self.format, chosen, findings, None, {}, as_pairs=as_pairs, shared=shared)
             self._undecided_rows: Rows | None = rows
             self.other_sheets = findings.other_sheets
+            self.header_line = findings.header_line
             has_delimiter = chosen.delimiter is not None
             findings.notices += self._source.notices
             findings.notices += formats.doubts(self._source, statement, self.format, has_delimiter, rows.first_names)

@@ -29,6 +29,13 @@ _UNIT: Final = (
     r"|[nµμumcdhkMG]?(?:m|g|s|l|L|Pa|bar|Wh?|V|A|J|Hz|N|B|mol)|t|K|h|d|min|sec|ft|in|mi|lbs?|oz|ha|kcal|dB|psi"
     r"|(?:year|day|hour|minute|second|meter|metre|gram|unit)s?)[23²³]?(?:/\S{1,6})?"
 )
+_SHAPES_BY_NAME: Final = {
+    **dict.fromkeys(("date", "day", "month", "year", "time", "timestamp"), "date"),
+    **dict.fromkeys(("id", "value", "amount", "count", "price", "quantity", "total"), "number"),
+    "name": "text",
+    "email": "address",
+}
+"""The names of columns that say what their cells look like."""
 
 
 def shape(cell: str) -> str:
@@ -223,14 +230,25 @@ def unnamed_cells(rows: Sequence[Row]) -> int:
     return usual_width(longer) - width if 2 * len(longer) > len(below) else 0
 
 
-def fewest_cells(rows: Sequence[Row], width: int) -> int:
+def _fits_name(cell: str, name: str) -> bool:
+    expected = _SHAPES_BY_NAME.get(name.lower())
+    return shape(cell) == expected or (expected == "date" and _is_year(cell))
+
+
+def fewest_cells(rows: Sequence[Row], width: int, names: Sequence[str]) -> int:
     """Return how few cells a row may have. That is less than ``width`` if the file leaves out empty cells at the end
     of its rows: several rows are short, their cells fit their columns, and no row ends with an empty cell. Whole
-    rows may end with empty cells if the short rows only lack columns that are always empty."""
+    rows may end with empty cells if the short rows only lack columns that are always empty.
+
+    If no row is whole, any column could be the missing one, as with ``Ann,31`` below ``id,name,age``. The header's
+    ``names`` must then show that each cell is in the right place."""
     short = [row for row in rows if 1 < len(row.cells) < width]
     whole = [row for row in rows if len(row.cells) == width]
-    if len(short) < 2 or not whole or any(not row.cells[-1] for row in short):
+    if len(short) < 2 or any(not row.cells[-1] for row in short):
         return width
+    if not whole:
+        is_in_place = bool(names) and all(all(map(_fits_name, row.cells, names)) for row in short)
+        return min([len(row.cells) for row in short]) if is_in_place else width
     used = max([length(row.cells) for row in whole])
     lack_unused_columns = all(len(row.cells) == used for row in short)
     is_inside = short[0].line < whole[-1].line  # not only remarks below the table
@@ -240,6 +258,14 @@ def fewest_cells(rows: Sequence[Row], width: int) -> int:
     pairs = [pair for row in short for pair in zip(row.cells, usual, strict=False)]
     fits = all(cell in NULL_MARKERS or own in ("", "text") or shape(cell) in ("", own) for cell, own in pairs)
     return min([len(row.cells) for row in short]) if fits else width
+
+
+def line_with_names(rows: Sequence[Row], names: Collection[str]) -> int | None:
+    """Return the line of a later row that looks like a header, and has one of these lower-case names."""
+    for at, row in enumerate(rows[1:_TITLE_ROWS_MAX], 1):
+        if any(name in names for name in column_names(row.cells)) and is_second_header(row, rows[at + 1 :]):
+            return row.line
+    return None
 
 
 def later_header(rows: Sequence[Row]) -> Row | None:

@@ -7,6 +7,7 @@ from array import array
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import partial
 from typing import Final, NamedTuple, Protocol
 
 from kvql import errors
@@ -16,7 +17,7 @@ from kvql.files.hints import add_option, with_option
 from kvql.files.options import ALIGNED, TEXT_CELLS, Options, Placement
 from kvql.files.pages import COLUMNS_MAX, HEADER_HINT, Findings, Origin, is_code_fence
 from kvql.files.readers import footnotes, header, totals
-from kvql.files.readers.blocks import EMPTY_TEXT, Block, Row, is_blank, length
+from kvql.files.readers.blocks import EMPTY_TEXT, Block, Row, block_of, is_blank, length
 from kvql.files.readers.delimited import Delimited
 from kvql.files.readers.dialects import RULER
 from kvql.files.readers.sniffing import quote_hint
@@ -107,8 +108,8 @@ class Table:
         """The empty lines since the last row. They are errors only if another row follows."""
         self._left_out: dict[str, list[int]] = {}
         """For each reason, the number of rows that are left out, and the line of the first one."""
-        self._total: int | None = None
-        """The number of rows above a row of totals that is left out."""
+        self._total_lines: list[int] = []
+        """The lines of the totals that are left out because of their sums."""
         self._notes_line: int | None = None
         """The line at which the notes below the table begin."""
         findings.options |= {"header": heads if heads > 1 else bool(heads), "skip": first.line - 1}
@@ -148,6 +149,7 @@ class Table:
 
     def _header_rows(self, rows: Sequence[Row], key_names: Collection[str]) -> int:
         """Return 0 if the first row is data, 2 if a row of units follows the names, and otherwise 1."""
+        self._findings.header_line = partial(header.line_with_names, rows)
         if not header.names_key(rows[0], key_names) and not header.is_header(rows[0], rows[1:]):
             return 0
         if self._options.skip is None and (later := header.later_header(rows)) is not None:
@@ -187,7 +189,7 @@ class Table:
         """Return how few cells a row may have. It may always lack those for which the header has no name."""
         if self._options.fill is not None or self._options.cells or self._grid.delimiter in (" ", ALIGNED):
             return 1 if self._options.fill else self._least
-        fewest = header.fewest_cells(rows, self._least)
+        fewest = header.fewest_cells(rows, self._least, self._header)
         if fewest < self._least:
             line = next(row.line for row in rows if fewest <= len(row.cells) < self._least)
             message = f"the missing cells at the end of short rows are read as NULL, as on line {line}"
@@ -198,12 +200,10 @@ class Table:
 
     def blocks(self, size: int = 0) -> Iterator[Block]:
         """Yield the data, in blocks as ``Grid.blocks`` makes them."""
-        self._left_out, done = {}, 0
+        self._left_out = {}
         self._empty_lines = []
         for whole in self._grid.blocks(self._first_line, self._widths, size):
-            block = self._without_notes(self._data(whole))
-            yield self._without_total(block, done)
-            done += len(block)
+            yield self._without_totals(self._without_notes(self._data(whole)))
 
     def first_blocks(self, size: int) -> Iterator[Block]:
         """Yield the same blocks for the first time, and then add the notices. The last rows decide about totals."""
@@ -211,6 +211,9 @@ class Table:
         held: Block | None = None
         done = 0
         doubts = _doubts_of_copy(self._options)
+        if self._options.totals is False:  # a block can't be taken back, so its first row is judged in advance
+            sample = block_of([row for row in self._grid.sample if row.line >= self._first_line], self._widths)
+            self._skip_total(totals.leading(self._data(sample), self.width, self.blocks), "below")
         for block in self.blocks(size):
             doubts = [doubt for doubt in doubts if not self._has_noted(doubt, block)]
             if not len(block):
@@ -227,7 +230,7 @@ class Table:
                 held = self._without_notes(held)
             if not self._options.totals and len(held):
                 self._look_for_totals(first or held, held, done, size)
-            yield self._without_total(held, done)
+            yield self._without_totals(held)
         self._grid.note()
         for reason, (count, line) in self._left_out.items():
             verb = reason.format(*(("s", "was") if count == 1 else ("", "were")))
@@ -257,14 +260,19 @@ class Table:
         def blocks() -> Iterator[Block]:
             return self.blocks(size) if done else iter([last])
 
-        bare = totals.unlabelled(last, self.width, done, blocks)
+        outer = totals.trailing(last, self.width, done, blocks)
         if self._options.totals is None:
-            totals.check(first, last, self.width, bare, blocks, self._findings)
-        elif bare is not None:
-            self._total = done + bare
-            row = last.row(bare)
+            outer = outer or totals.leading(first, self.width, blocks)
+            totals.check(first, last, self.width, outer, blocks, self._findings)
+        else:
+            self._skip_total(outer, "above")
+
+    def _skip_total(self, total: totals.Total | None, where: str) -> None:
+        if total is not None:
+            row = total.row
+            self._total_lines.append(row.line)
             self._findings.note(
-                f"line {row.line} was skipped because it is the total of the rows above: {self._shown(row)}"
+                f"line {row.line} was skipped because it is the total of the rows {where}: {self._shown(row)}"
             )
 
     def _has_noted(self, doubt: _Doubt, block: Block) -> bool:
@@ -281,10 +289,11 @@ class Table:
         whole, rows = self._grid.saved(block, self._widths), None if block.kept is None else array("I", block.kept)
         return lambda: whole() if rows is None else whole().only(rows)
 
-    def _without_total(self, block: Block, done: int) -> Block:
-        if self._total is None or not done <= self._total < done + len(block):
-            return block
-        return block.only([at for at in range(len(block)) if done + at != self._total])
+    def _without_totals(self, block: Block) -> Block:
+        rows = range(len(block))
+        found = {line: bisect_left(rows, line, key=lambda at: block.row(at).line) for line in self._total_lines}
+        skipped = [at for line, at in found.items() if at in rows and block.row(at).line == line]
+        return block.only([at for at in rows if at not in skipped]) if skipped else block
 
     def _data(self, block: Block) -> Block:
         """Leave out empty rows and repeated headers. Look at all cells only in rows that one column suggests."""

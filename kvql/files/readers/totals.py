@@ -1,15 +1,17 @@
 """Find the rows of a table that sum up others. A query would count their numbers twice.
 
 Such a row may also be data, so it is never dropped by a guess. If its label and its sums both say that it is a total,
-the user must choose with the option ``totals``.
+the user must choose with the option ``totals``. The first and the last row need no label, if their sums can't be a
+coincidence.
 """
 
 from __future__ import annotations
 
 import math
 import re
+import sys
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.files.hints import add_option
@@ -19,22 +21,32 @@ from kvql.language.names import counted
 from kvql.values.texts import shorten
 
 _TOTAL: Final = r"(?:sub-?)?total(?:s|e|es|t)?|totaal|(?:zwischen|gesamt|end)?summe|(?:ins)?gesamt(?:ergebnis|betrag)?"
-_WORDS: Final = rf"{_TOTAL}|sum|suma|summa|somme|soma|overall|razem|celkem|toplam|итого|всего|[合总總小][计計]|합계|all"
+_WORDS: Final = rf"{_TOTAL}|sum|suma|summa|somme|soma|overall|razem|celkem|toplam|итого|всего|[合总總小][计計]|합계"
 _STEMS: Final = ("tota", "sum", "som", "gesamt", "overall", "razem", "celkem", "toplam", "all")
 """Each of these words in ASCII contains one of them."""
 _OF_WHAT: Final = (
     r"g[eé]n?[eé]?ral|amount|assets|budget|costs?|due|expenditures?|expenses|hours|income|paid|population|revenue"
     r"|sales|spending|value|(?:for|of|all) .*|\(.*"
 )
-_LABEL: Final = rf"(?i)\W*(?:(?:.* )?(?:{_TOTAL})(?: (?:{_OF_WHAT}))?|sub-?total .*|all [a-z]+s|{_WORDS})\W*"
+_LABEL: Final = rf"(?i)\W*(?:(?:.* )?(?:{_TOTAL})(?: (?:{_OF_WHAT}))?|sub-?total .*|all(?: [a-z]+s)?|{_WORDS})\W*"
 """Matches a cell that can hardly be anything else."""
-_LOOSE_LABEL: Final = rf"(?i)\W*(?:grand )?(?:{_TOTAL})\b"
+_LOOSE_LABEL: Final = rf"(?i)\W*(?:grand )?(?:{_WORDS})\b"
 """Matches the start of a cell such as ``Total 2025``. It may be a name, so several sums must agree."""
 _AMOUNT: Final = r"[^\w.,]*[0-9][0-9.,'\s]*\W*"
 _OUTER_ROWS: Final = 200
 """A file with totals has one among so many rows at its start or its end."""
 _COLUMNS_MAX: Final = 8
 """The number of columns that are summed up."""
+_FEW_ROWS: Final = 20
+_ODDS_MIN: Final = 10_000
+"""Sums that agree by chance less often than once in so many files are not a coincidence."""
+
+
+class Total(NamedTuple):
+    """A first or last row that has the sums of the others. Unless it ``is_certain``, this may be a coincidence."""
+
+    row: Row
+    is_certain: bool
 
 
 def _is_amount(cell: str) -> bool:
@@ -59,22 +71,27 @@ def labelled(block: Block, width: int) -> list[int]:
 
 
 def check(
-    first: Block, last: Block, width: int, bare: int | None, blocks: Callable[[], Iterator[Block]], findings: Findings
+    first: Block,
+    last: Block,
+    width: int,
+    outer: Total | None,
+    blocks: Callable[[], Iterator[Block]],
+    findings: Findings,
 ) -> None:
-    """Raise 22023 if a row is a total. ``bare`` comes from ``unlabelled``, and ``blocks`` reads the whole file."""
+    """Raise 22023 if a row is a total. ``outer`` is from ``leading`` or ``trailing``. ``blocks`` reads the file."""
     head = first.only(range(min(len(first), _OUTER_ROWS)))
     tail = last.only(range(max(0, len(last) - _OUTER_ROWS), len(last)))
     suspects = {row.line: row for part in (head, tail) for row in map(part.row, labelled(part, width))}
     columns = list(dict.fromkeys([at for row in suspects.values() for at in _amounts(row.cells)]))
     total = _agreeing(blocks(), width, columns[:_COLUMNS_MAX]) if columns else None
-    if bare is not None and len(_amounts(last.row(bare).cells)) > 1:
-        total = total or last.row(bare)
+    if outer is not None and outer.is_certain:
+        total = total or outer.row
     if total is not None:
         message = f"line {total.line} looks like a total of other rows: {shorten(total.text)}"
         hint = "to skip totals, " + add_option("totals", False) + "; to keep them, " + add_option("totals", True)
         raise errors.error(errors.INVALID, message, hint=hint)
-    if bare is not None:  # a single sum may be a coincidence
-        message = f"line {last.row(bare).line} looks like a total, but is read as a row: {shorten(last.row(bare).text)}"
+    if outer is not None:
+        message = f"line {outer.row.line} looks like a total, but is read as a row: {shorten(outer.row.text)}"
         findings.warn(message, "to skip it, " + add_option("totals", False))
     if suspects:
         row = suspects[min(suspects)]
@@ -117,22 +134,63 @@ def _agreeing(blocks: Iterator[Block], width: int, columns: Sequence[int]) -> Ro
     return first if first is not None and whole.matches(first.cells) else None
 
 
-def unlabelled(last: Block, width: int, done: int, blocks: Callable[[], Iterator[Block]]) -> int | None:
-    """Return the index of the last row if it has nothing but the sums of its columns, and perhaps a label such as
-    ``Total 2025``. ``done`` rows precede the block."""
+def leading(first: Block, width: int, blocks: Callable[[], Iterator[Block]]) -> Total | None:
+    """Return the first row with numbers if it has the sums of the rows below. Further header rows may precede it."""
+    for at in range(min(len(first), 3)):
+        cells = _cells(first, at, width)
+        if any(map(_is_amount, cells)):
+            nearby = first.only(range(at + 1, min(len(first), _OUTER_ROWS)))
+            is_certain = _judge(cells, nearby, blocks, range(at + 1, sys.maxsize))
+            return None if is_certain is None else Total(first.row(at), is_certain)
+    return None
+
+
+def trailing(last: Block, width: int, done: int, blocks: Callable[[], Iterator[Block]]) -> Total | None:
+    """Return the last row if it has the sums of the rows above. ``done`` rows precede the block."""
     at = len(last) - 1
-    cells = [column[0] for column in map(last.only([at]).column, range(width))]
-    columns = [column for column, cell in enumerate(cells) if not (is_blank(cell) or _is_loose_label(cell))]
-    if not columns or 0 in columns or done + at < 2 or not all(_is_amount(cells[one]) for one in columns):
+    nearby = last.only(range(max(0, at - _OUTER_ROWS), at))
+    is_certain = _judge(_cells(last, at, width), nearby, blocks, range(done + at))
+    return None if is_certain is None else Total(last.row(at), is_certain)
+
+
+def _cells(block: Block, at: int, width: int) -> list[str]:
+    return [column[0] for column in map(block.only([at]).column, range(width))]
+
+
+def _judge(cells: Sequence[str], nearby: Block, blocks: Callable[[], Iterator[Block]], others: range) -> bool | None:
+    """Return True if a row is the total of the ``others``, False if it may be, and None if it isn't.
+
+    Weak evidence only counts in a bare row, which has nothing but numbers and perhaps a label such as ``Total 2025``.
+    Any other row must exceed some ``nearby`` rows together, so that an ordinary file isn't read again.
+    """
+    filled = [at for at, cell in enumerate(cells) if not (is_blank(cell) or _is_loose_label(cell))]
+    is_bare = 0 not in filled and all(_is_amount(cells[at]) for at in filled)
+    columns = _amounts(cells)[:_COLUMNS_MAX]
+    may_be_total = is_bare or len(nearby) < _FEW_ROWS or any(_exceeds(cells[at], nearby.column(at)) for at in columns)
+    if not columns or not may_be_total:
         return None
-    sums = _Sums(columns[:_COLUMNS_MAX])
-    count = done + at
+    sums = _Sums(columns)
+    done = 0
     for block in blocks():
-        some = block if len(block) <= count else block.only(range(count))
-        sums.add({column: some.joined(column) for column in columns[:_COLUMNS_MAX]}, len(some))
-        count -= len(some)
+        rows = range(max(0, others.start - done), min(len(block), others.stop - done))
+        some = block if len(rows) == len(block) else block.only(rows)
+        sums.add({at: some.joined(at) for at in columns}, len(some))
+        done += len(block)
+    odds = sums.odds(cells)
+    if math.prod(odds) >= _ODDS_MIN or len(odds) > max(1, len(columns) // 2):
+        return True
     needed = 2 if any(map(_is_loose_label, cells)) else min(2, len(columns))
-    return at if sums.matches(cells) >= needed else None
+    return len(columns) > 1 if is_bare and sums.rows > 1 and sums.matches(cells) >= needed else None
+
+
+def _exceeds(cell: str, others: Sequence[str]) -> bool:
+    """Return whether a number is about as large as some others together, or larger. Signs are ignored."""
+
+    def size(cells: Sequence[str], mark: str) -> float:
+        return sum([abs(float(number)) for number in _numbers("\n".join(cells), mark)])
+
+    limits = {mark: 1.01 * size([cell], mark) for mark in ".,"}
+    return any(size(others[:5], mark) <= most and 0 < size(others, mark) <= most for mark, most in limits.items())
 
 
 def _numbers(cells: str, mark: str) -> Sequence[str]:
@@ -146,12 +204,36 @@ class _Sums:
 
     def __init__(self, columns: Sequence[int]) -> None:
         self._sums = {(at, mark): 0.0 for at in columns for mark in ".,"}
-        self._rows = 0
+        self._terms = dict.fromkeys(self._sums, 0)
+        """How many numbers other than 0 each sum has."""
+        self._steps = dict.fromkeys(self._sums, 0)
+        """Their greatest common divisor, in millionths."""
+        self.rows = 0
 
     def add(self, lines: dict[int, str], rows: int) -> None:
-        self._rows += rows
+        self.rows += rows
         for at, mark in self._sums:
-            self._sums[at, mark] += math.fsum(map(float, _numbers(lines[at], mark)))
+            terms = list(filter(None, map(float, _numbers(lines[at], mark))))
+            self._sums[at, mark] += math.fsum(terms)
+            self._terms[at, mark] += len(terms)
+            self._steps[at, mark] = math.gcd(self._steps[at, mark], *[round(term * 1e6) for term in terms])
+
+    def odds(self, cells: Sequence[str]) -> set[int]:
+        """Return the odds against a coincidence for each cell that is the exact sum of three or more numbers.
+
+        The odds are the sum divided by the numbers' greatest common divisor. So 1000 + 2000 + 4000 is no better
+        evidence than 1 + 2 + 4, and proportional columns, such as a quantity and its cost, only count once.
+        """
+        odds: dict[int, int] = {}
+        for (at, mark), found in self._sums.items():
+            step = self._steps[at, mark]
+            for total in map(float, _numbers(cells[at], mark)) if step and self._terms[at, mark] > 2 else ():
+                is_exact = abs(total) < 1e14 and math.isclose(found, total, rel_tol=1e-14)
+                # If one column agrees by chance, the row's share of it is a half, which is no further evidence.
+                is_half = re.fullmatch(r"(?:50(?:[.,]0*)?|0?[.,]50*)\W*", cells[at].strip()) is not None
+                if total and is_exact and not is_half:
+                    odds[at] = round(abs(total) * 1e6 / step)
+        return set(odds.values())
 
     def matches(self, cells: Sequence[str]) -> int:
         """Return how many cells of a row are the sum of their column."""
@@ -160,7 +242,7 @@ class _Sums:
         for (at, mark), found in self._sums.items():
             for total in _numbers(cells[at], mark) if at in amounts else ():
                 # each of the rows may have been rounded
-                rounding = 0.51 * min(self._rows, 10) / 10 ** len(total.partition(".")[2]) if "." in total else 0
+                rounding = 0.51 * min(self.rows, 10) / 10 ** len(total.partition(".")[2]) if "." in total else 0
                 if float(total) and math.isclose(found, float(total), rel_tol=1e-12, abs_tol=rounding):
                     matches.add(at)
         return len(matches)

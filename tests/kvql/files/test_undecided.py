@@ -256,3 +256,76 @@ def test_dates_with_ordinal_days_sort_chronologically(run, days):
 def test_dates_with_a_default_sort_chronologically(run, default):
     query = f"SELECT coalesce(n, '{default}') FROM 'a.csv' ORDER BY 1"
     assert run(query, a_csv=column(["1/15/2026", "", "12/3/2025"])) == [(default,), ("12/3/2025",), ("1/15/2026",)]
+
+
+CITIES = "".join(f"c{n},{1000 + n * n}\n" for n in range(300))
+
+
+@pytest.mark.parametrize("block", [16, 1 << 20])
+@pytest.mark.parametrize(
+    ("text", "total"),
+    [
+        ("name,n,m\nx,10,1\ny,20,2\nz,40,5\nSuma / control,70,8\n", 70),
+        ("name,n,m\nx,1,10\ny,2,20\nSumma 2025,3,30\n", 3),
+        ("name,n,m\nPoland,70,8\nx,10,1\ny,20,2\nz,40,5\n", 70),
+        ("name,n,m\n,3,30\nx,1,10\ny,2,20\n", 3),
+        ("name,n,mean,note\nx,10432,5,a\ny,-2077,6,b\nz,40001,7,c\nControl,48356,6,must agree\n", 48356),
+        ("name,n\n,kg\nWorld,52510\nx,10432\ny,2077\nz,40001\n", 52510),
+        ("name,n,share\nWorld,52510,100\nx,10432,19.9\ny,2077,3.9\nz,40001,76.2\n", 52510),
+        pytest.param(f"name,n\n,9255050\n{CITIES}", 9255050, id="long, first"),
+        pytest.param(f"name,n\n{CITIES}World,9255050\n", 9255050, id="long, last"),
+    ],
+)
+def test_sums_that_cannot_be_a_coincidence_need_the_option(run, monkeypatch, text, total, block):
+    monkeypatch.setattr("kvql.files.readers.delimited._BLOCK", block)
+    monkeypatch.setattr("kvql.files.types.tables.PIECE_LENGTH", block)
+    error = refusal(run, "SELECT sum(n) FROM 'a.csv'", a_csv=text)
+    assert "totals = false" in error.hint and "totals = true" in error.hint
+    assert run("SELECT sum(n) FROM 'a.csv' WITH (totals = false)") == [(total,)]
+    assert run("IMPORT FROM 'a.csv' INTO t WITH (totals = false)", "SELECT sum(n) FROM t") == [(total,)]
+    assert run("SELECT sum(n) FROM 'a.csv' WITH (totals = true)") == [(2 * total,)]
+
+
+@pytest.mark.parametrize(
+    "rows",
+    [
+        "a,1,10 b,2,20 c,3,30",
+        "a,1,49.99 b,2,99.98 c,3,149.97 d,6,299.94",
+        "a,6,50.0 b,3,25.0 c,2,16.7 d,1,8.3",
+        "a,70000,3 b,10000,4 c,20000,5 d,40000,6",
+        "a,12345.67,1 b,0,2 c,0,3 d,12345.67,4",
+        "Revenue,52510,61007 Cost,40001,45003 Profit,12509,16004",
+        "Sum 41,3,7 Blur,1,9 Oasis,2,8",
+        pytest.param(" ".join(f"p,{2**n},{2**n / 1000}" for n in range(40)), id="powers"),
+    ],
+)
+def test_sums_that_may_be_a_coincidence_are_data(load, rows):
+    assert len(load("\n".join(["name,n,m", *re.split(r" (?!41)", rows)])).values) == rows.count(",") // 2
+
+
+def test_a_first_row_with_one_small_sum_is_data_unless_you_skip_it(load):
+    done = load("country,pop\n,70\nA,10\nB,20\nC,40\n")
+    assert len(done.values) == 4 and "line 2 looks like a total, but is read as a row" in done.notices
+    assert len(load.asked("a.csv", "WITH (totals = false)")) == 3
+
+
+def test_an_ordinary_file_is_not_summed_up(run, monkeypatch):
+    monkeypatch.delattr("kvql.files.readers.totals._Sums")
+    assert run("SELECT count(*) FROM 'a.csv'", a_csv=f"name,n\n{CITIES}") == [(300,)]
+
+
+def test_every_row_can_be_short_if_the_names_show_where_its_cells_belong(run):
+    text = "date,value,note,unit\n1880,1\n1890,2\n1900,4\n"
+    assert run("SELECT max(date), sum(value), count(unit) FROM 'a.csv'", a_csv=text) == [(1900, 7, 0)]
+
+
+@pytest.mark.parametrize(
+    "text", ["id,name,age\nAnn,31\nBob,40\n", "date,price, EUR,count\n1880,1,5\n1890,2,6\n", "a,b,c\n1,2\n4,5\n"]
+)
+def test_short_rows_that_may_lack_another_column_need_the_option(run, text):
+    assert "fill = true" in refusal(run, "FROM 'a.csv'", a_csv=text).hint
+
+
+def test_an_unquoted_string_is_not_taken_for_a_later_header(run):
+    error = refusal(run, "FROM 'a.csv' WHERE city = Ulm", a_csv="city,n\nUlm,1\nBonn,2\nKiel,5\n")
+    assert "skip" not in (error.hint or "")

@@ -251,3 +251,13 @@ def test_the_hint_for_a_missing_column_names_the_other_sheets(load: Importer) ->
     assert "the workbook also has 'Readme', 'Orders'" in caught.value.hint
     source = caught.value.hint.partition("write ")[2]
     assert load.con.execute(f"SELECT sum(n) FROM {source}").fetchall() == [(5,)]
+
+
+def test_a_column_that_is_named_below_the_header_gets_a_hint_to_skip(load: Importer) -> None:
+    rows = [("Region", "Columna1"), ("Town", "Total"), ("x", 10), ("y", 25)]
+    cells = {f"{column}{n}": cell for n, row in enumerate(rows, 1) for column, cell in zip("AB", row, strict=True)}
+    (load.folder / "a.xlsx").write_bytes(workbook(One=cells, Two={"A1": "n", "A2": 5}))
+    with pytest.raises(kvql.Error, match="column Total does not exist") as caught:
+        load.con.execute("SELECT sum(Total) FROM 'a.xlsx'")
+    source = caught.value.hint.partition("write ")[2]
+    assert load.con.execute(f"SELECT sum(Total) FROM {source}").fetchall() == [(35,)]
