@@ -19,6 +19,7 @@ from kvql.files.host import Session
 from kvql.files.options import Options
 from kvql.files.pages import Findings
 from kvql.language.names import TABLE_NAME, VALUE, likely_meant, listed, short, sql_table
+from kvql.language.namespace_options import SECRET
 from kvql.node import found
 from kvql.values import display, literal
 from kvql.values.sql_types import TYPE_NAMES
@@ -100,6 +101,13 @@ class Target:
         if definition is not None:
             self.definition = renaming.renamed(definition, self.name)
             self._is_new = True
+
+    def check_secrecy(self, exported: Description) -> None:
+        """Refuse the export of a secret namespace if this existing namespace isn't secret."""
+        if SECRET in exported.options and SECRET not in self.found.options:
+            message = f"the file is the export of a secret namespace, but {self.name} is not secret"
+            hint = f"to make it secret, run ALTER NAMESPACE {sql_table(self.name)} SET (secret = TRUE)"
+            raise errors.error(errors.NOT_READY, message, hint=hint if self._session.foreign is None else None)
 
     def note_unused(self, exported: Description) -> None:
         """Tell the user if a blank namespace keeps the definition in a file from being used."""

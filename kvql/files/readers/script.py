@@ -40,7 +40,8 @@ def statements(source: Source, options: Options, target: Target, reject: Reject)
                 break
         if target.exists:
             table = target.found
-            exported = _exported(start) if table.defaulted or target.is_blank else Description()
+            exported = _exported(start)
+            target.check_secrecy(exported)
             target.note_unused(exported)
             if options.resumes:
                 target.resume(header.read(start))

@@ -38,8 +38,7 @@ def read(text: str, remarks: Remarks) -> Iterator[Setting]:
         if binding.key is not None and binding.value is not None:
             yield Setting(line, binding.key, as_json(binding.value))
         elif binding.error or binding.key is not None:
-            start = re.split("[=:\n]", written.strip(), maxsplit=1)[0]  # the rest may be a secret
-            message = f'line {line}: not a valid setting, at or near "{short(start)}"'
+            message = f"line {line}: not a valid setting"  # any part of the line may be a secret
             raise errors.error(errors.SYNTAX, message, hint="use NAME=value, and make sure that all quotes are closed")
 
 

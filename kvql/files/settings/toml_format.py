@@ -67,10 +67,8 @@ def _check_keys(bare_lines: list[str]) -> None:
 def _invalid(reason: str, lines: list[str]) -> errors.Error:
     reason, _, place = reason.rpartition(" (at ")
     line = int(found[1]) if (found := re.match(r"line (\d+)", place)) else len(lines)
-    message = f"line {line}: invalid TOML: {reason[:1].lower()}{reason[1:]}"
-    if start := lines[line - 1].partition("=")[0].strip():
-        message += f', at or near "{short(start)}"'
-    return errors.error(errors.SYNTAX, message)
+    # the line isn't quoted, because any part of it may be a secret
+    return errors.error(errors.SYNTAX, f"line {line}: invalid TOML: {reason[:1].lower()}{reason[1:]}")
 
 
 def _survey(lines: list[str], bare_lines: list[str], remarks: Remarks) -> dict[str, int]:

@@ -126,7 +126,9 @@ def _kind(event: Any) -> str:
         return fitting[-1]
     tag = str(event.tag)
     if tag.removeprefix(_TAG_START) not in fitting:
-        message = f"the tag {short(tag.replace(_TAG_START, '!!'))} is not supported for this value"
+        # any other tag may be a password that starts with !
+        named = f" !!{short(tag.removeprefix(_TAG_START))}" if tag.startswith(f"{_TAG_START}python/") else ""
+        message = f"the tag{named} is not supported for this value"
         raise _refusal(
             event, message, "remove the tag, or put both the tag and its value in quotes", errors.NOT_SUPPORTED
         )
@@ -188,7 +190,7 @@ class _Composer:
     def _alias(self, event: Any) -> _Node:
         node = self._anchors.get(event.anchor)
         if node is None:
-            raise _refusal(event, f"the alias *{short(event.anchor)} is undefined or refers to itself")
+            raise _refusal(event, "the alias after * is undefined or refers to itself")
         self._repeated += len(node.json)
         if self._repeated > BYTES_MAX:
             raise _refusal(event, f"YAML aliases expand to more than {BYTES_MAX:,} characters", code=errors.TOO_COMPLEX)

@@ -80,13 +80,13 @@ def test_the_last_duplicate_wins_unless_the_import_is_strict(load, name):
 
 BOMB = "a0: &a0 x\n" + "".join(f"a{n + 1}: &a{n + 1} [{f'*a{n}, ' * 10}]\n" for n in range(20))
 WRONG = [
-    ("env", 'a=1\n\nb="secret\n', '42601 line 3: not a valid setting, at or near "b"'),
+    ("env", 'a=1\n\nb="secret\n', "42601 line 3: not a valid setting"),
     ("env", "a=1\nb\n", "42601 line 2"),
     ("env", "a=1\nb=\0", "42601 line 2: the file contains the character U+0000"),
     ("properties", "a=1\nb=C:\\users", "42601 line 2: invalid escape"),
     ("properties", "a=\\ud800", "22023 line 1: string contains a lone surrogate"),
     ("properties", "a=" + "b\\\n" * 3000, "54001 line 1"),
-    ("toml", "a=1\na=2\n", '42601 line 2: invalid TOML: cannot overwrite a value, at or near "a"'),
+    ("toml", "a=1\na=2\n", "42601 line 2: invalid TOML: cannot overwrite a value"),
     ("toml", "a=1\nb=007", "42601 line 2"),
     ("toml", "a=1\nb={c=-inf}", "22003 line 2: -inf cannot be represented as a JSON number"),
     ("toml", "a=1e999999999", "22003 line 1"),
@@ -106,7 +106,7 @@ WRONG = [
     ("yaml", "a: !!int x", "0A000 line 1"),
     ("yaml", "a: {{ name }}", "22023 line 1: a key must be a string"),
     ("yaml", "a: .nan", "22003 line 1"),
-    ("yaml", "a: &a 1\nb: &a [*a]", "22023 line 2: the alias *a"),
+    ("yaml", "a: &a 1\nb: &a [*a]", "22023 line 2: the alias after *"),
     ("yaml", "a:\n" + "- " * 5000, "54001 line 2"),
     ("yaml", BOMB, "54001 line 8: YAML aliases expand"),
 ]
