@@ -253,12 +253,17 @@ def password(file: str | None, argument: str | None, environ: Mapping[str, str],
     return environ.get("KVQL_PASSWORD", config.password)
 
 
+def password_option(side: str) -> str:
+    """Return the option that gives the password for one side of a copy."""
+    return "--source-password-file" if side == "source" else "--password-file"
+
+
 def ask_password(user: str | None, side: str = "") -> str:
     """Ask for the password on the terminal. Without a terminal, raise 28P01. ``side`` is as in ``Access``."""
     import getpass
 
     where = f" of the {side}" if side else ""
-    option = "--source-password-file" if side == "source" else "--password-file"
+    option = password_option(side)
     if not sys.stdin.isatty():
         raise errors.error(
             errors.LOGIN_FAILED,

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from kvql import ast
+from kvql import ast, errors
 from kvql.errors import Error
 from kvql.protocol.origin import NO_CLAIMS, Claims
 from kvql_shell import config
@@ -63,17 +63,24 @@ class Access:
             client.claims = self.claims
             return client
         self.ask_for_password()
-        client = connect(
-            self.target.text,
-            user=self.user,
-            password=self.password,
-            ca=self.ca,
-            insecure=self.plain_text,
-            read_only=self.read_only,
-            limits=self.limits,
-            application_name=self.claims.application,
-            comment=self.claims.comment,
-        )
+        try:
+            client = connect(
+                self.target.text,
+                user=self.user,
+                password=self.password,
+                ca=self.ca,
+                insecure=self.plain_text,
+                read_only=self.read_only,
+                limits=self.limits,
+                application_name=self.claims.application,
+                comment=self.claims.comment,
+            )
+        except Error as e:
+            if self.side and e.sqlstate == errors.LOGIN_FAILED:
+                e.message = f"cannot log in to the {self.side}: {e.message}"
+                advice = f"give the {self.side}'s password with {config.password_option(self.side)} FILE"
+                e.hint = f"{e.hint}; {advice}" if e.hint else advice
+            raise
         if self.is_default_server:
             from kvql_shell.default_server import start_namespace
 

@@ -98,7 +98,7 @@ def run(named: config.Target, access: Access, options: Arguments, settings: conf
                 return exits.FAILED
             command = Command(source, named.parsed, options, output, copy_file.definition(source))
         else:
-            source = opened.enter_context(closing(_open_source(named, options, settings)))
+            source = opened.enter_context(closing(_open_source(named, access, options, settings)))
             source.exports = True  # include the pairs that only a jump of the clock hides
             command = Command(source, named.parsed, options, output)
             if access.target.parsed.kind == "folder" and source.foreign is None and not options.dry_run:
@@ -132,15 +132,24 @@ def _open_target(access: Access, options: Arguments, output: Output, opened: Exi
     return target
 
 
-def _open_source(named: config.Target, options: Arguments, settings: config.Config) -> Client:
-    """Connect to a source that exists. It never gets the user or the password of the options for the target."""
+def _shared_password(source: Target, access: Access) -> str | None:
+    """Return the target's password if the source logs in to the same server as the same user."""
+    target = access.target.parsed
+    is_same_server = source.remote and target.remote and source.addresses <= target.addresses
+    if is_same_server and source.user == (access.user or target.user) and source.password is None:
+        return access.password or target.password
+    return None
+
+
+def _open_source(named: config.Target, target: Access, options: Arguments, settings: config.Config) -> Client:
+    """Connect to a source that exists. The target's password is never sent to another server or for another user."""
     parsed = named.parsed
     if parsed.kind == "memory":
         raise Misuse(f"{config.MEMORY} is a new store, so there is nothing to copy from it")
     named.check_exists()
     # a Redis has other users than KVQL, so the password for KVQL's servers is not sent to it
     defaults = (os.environ, settings) if parsed.remote and parsed.password is None else ({}, config.Config())
-    password = config.password(options.source_password_file, None, *defaults)
+    password = config.password(options.source_password_file, _shared_password(parsed, target), *defaults)
     access = Access(named, password=password, ca=os.environ.get("KVQL_CA") or settings.ca, side="source")
     try:
         return access.connect()

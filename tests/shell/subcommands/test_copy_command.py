@@ -126,10 +126,16 @@ def test_the_login_of_a_source(copy: Run, server_of: Callable[[str], Server]) ->
     source, ca = f"{server.url}/shop", str(server.ca)
     Path("secret").touch(0o600)
     Path("secret").write_text(PASSWORDS["admin"])
-    for target in ("./backup", f"{server.url}/copy"):
+    for target in ("./backup", f"{server.url.replace('admin@', 'user@')}/copy"):
         code, said = copy(source, target, "--ca", ca, "--password-file", "secret")
         assert (code, "no password given for the source" in said) == (2, True)
+    for target in ("./backup", f"{server.url}/copy"):
         assert copy(source, target, "--ca", ca, "--password-file=secret", "--source-password-file=secret")[0] == 0
+    assert copy(source, f"{server.url}/same_login", "--ca", ca, "--password-file=secret")[0] == 0
+    Path("wrong").touch(0o600)
+    Path("wrong").write_text("wrong")
+    code, said = copy(source, f"{server.url}/x", "--ca", ca, "--password-file=secret", "--source-password-file=wrong")
+    assert code == 2 and "cannot log in to the source" in said and "--source-password-file" in said
     Path("config.toml").write_text(f'ca = "{ca}"\npassword = "{PASSWORDS["admin"]}"\n[targets]\nprod = "{source}"\n')
     assert copy("@prod", "./configured")[0] == 0
     assert ask("./configured", "SHOW DATA") == [("a", 1)]
