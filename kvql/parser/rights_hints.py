@@ -10,8 +10,9 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from kvql.language.names import sql_name
+from kvql.language.names import prefix_pattern, sql_name
 from kvql.parser.spelling import Proposal
+from kvql.values import quote
 
 _LENGTH_MAX: Final = 200
 """Only this many characters at the start of a statement are searched for a mistake.
@@ -24,6 +25,8 @@ _TABLE: Final = r"""(?:"(?:[^"]|"")+"|[\w.$@-])+|'(?:[^']|'')+'"""
 _END: Final = re.compile(r"(?:\s|--[^\n]*|WITH\s+GRANT\s+OPTION|CASCADE|RESTRICT|(?!))*+(?:;|\Z)", re.IGNORECASE)
 """Matches the rest of a GRANT or REVOKE if the suggested statement can safely leave it out."""
 _CONDITION: Final = re.compile(r"\s*(?:WHERE|AND|OR|LIKE)\b", re.IGNORECASE)
+_KEY_PREFIX: Final = re.compile(r"'([^*%]+?)(?:[*%]|(?<=[/:]))'")
+"""Matches a string that is meant as a prefix of keys rather than as a name, such as ``'app/*'`` or ``'app/'``."""
 _ROW_CHANGES: Final = frozenset({"INSERT", "UPDATE", "DELETE"})
 _RIGHTS: Final = {
     "READ": "READ", "SELECT": "READ", "USAGE": "READ", "WRITE": "WRITE", "INSERT": "WRITE", "UPDATE": "WRITE",
@@ -71,9 +74,13 @@ def _grant(m: re.Match[str]) -> str | None:
         return f"the only condition that {verb} accepts is WHERE KEY LIKE 'prefix%', which must come before {link}"
     write = "use a separate statement for each table:" if m["others"] else "use"
     namespace = "*" if m["all"] else m["namespace"]
-    if namespace.startswith("'"):
-        namespace = _named(namespace)
     where = m["where"] or m["late"]
+    if not where and (keys := _KEY_PREFIX.fullmatch(namespace)):
+        prefix = keys[1].replace("''", "'")
+        namespace = "ns"  # see ``phrases.with_namespace``
+        where = f"WHERE KEY LIKE {quote(prefix_pattern(prefix))}"
+    elif namespace.startswith("'"):
+        namespace = _named(namespace)
     rights = sorted({_RIGHTS[name] for name in names})
     if verb == "REVOKE" and "ALL" in names:
         rights = ["READ", "WRITE"] if where else ["READ", "WRITE", "ADMIN"]

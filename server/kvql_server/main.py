@@ -50,7 +50,15 @@ def main(context: click.Context) -> None:
         os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 
+def _refuse_address(context: click.Context, option: click.Parameter, value: str | None) -> None:
+    """Name ``--listen`` in answer to the options that other servers have for their address."""
+    if value is not None:
+        address = f"127.0.0.1:{value}" if value.isdigit() else "HOST:PORT"
+        raise click.UsageError(f"there is no option for the host or the port alone; use --listen {address}", context)
+
+
 @main.command()
+@click.option("--port", "-p", "--host", "--bind", hidden=True, expose_value=False, callback=_refuse_address)
 @click.option("--data", help="Folder that holds the store and users.json (default: ./data).")
 @click.option(
     "--create/--no-create",

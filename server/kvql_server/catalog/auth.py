@@ -511,7 +511,8 @@ class Access:
             is_table = bool(dropped[1].namespace.fields)
             hint = f"it was dropped; restore it with {restoring(name)}"
         else:
-            near = await self.near(transaction, principal, name)
+            names = await self._readable_names(transaction, principal)
+            near = nearest(name, names)
             is_plain = name.isascii() and name.replace("_", "a").isalnum()
             if not (is_plain or await self._has_schema(transaction, principal, name) or (near and "." not in name)):
                 error = validation.namespace_error(name)
@@ -526,6 +527,8 @@ class Access:
                 creates = "create it with CREATE QUEUE"
             advice = f"did you mean {near}?" if near else f"{creates};"
             hint = f"{advice} SHOW {'TABLES' if is_table else 'NAMESPACES'} lists the existing ones"
+            if names == ["main"] and not (near or is_table or is_queue):  # the user has never had to type this name
+                hint = f"{advice} the only existing one is main"
         from kvql_server.model import common_errors
 
         error = common_errors.missing_namespace("table" if is_table else "namespace", name, hint)
@@ -575,11 +578,13 @@ class Access:
     async def near(self, transaction: Transaction, principal: Principal, name: str) -> str | None:
         """Return the namespace whose name is most similar to ``name``, of those that the user may read. It is for the
         hint "did you mean …"."""
+        return nearest(name, await self._readable_names(transaction, principal))
+
+    async def _readable_names(self, transaction: Transaction, principal: Principal) -> list[str]:
         subject = await self.subject(transaction, principal)
-        names = await self.catalog.names(
+        return await self.catalog.names(
             transaction, lambda record: rights_on(subject, record).right > 0, _LOOKED_AT_MAX
         )
-        return nearest(name, names)
 
     async def misspelt(
         self, transaction: Transaction, principal: Principal, name: str, pause: Pause = at_once
