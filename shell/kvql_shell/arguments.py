@@ -122,7 +122,8 @@ also be a data file that has keys, such as app.env. Several settings files are
 merged recursively, and later files win: kvql copy base.yaml prod.yaml TARGET
 
 If any pairs can't be copied exactly, they are saved to a file along with the
-reason, and the exit code is 3. --user and --password-file apply only to TARGET."""
+reason, and the exit code is 3. --user and --password-file apply to TARGET. Its
+password also serves a SOURCE that has the same server and user."""
 
 _MIGRATE: Final = """\
 Apply the pending scripts in FOLDER to TARGET, in numerical order:
@@ -255,7 +256,7 @@ def _parse_exec(words: Sequence[str]) -> Arguments | None:
     if rest and not rest[0].startswith("-"):
         options.target = rest.pop(0)
     if rest:
-        parser.error(f"unrecognized arguments: {' '.join(rest)}")
+        parser.error(f"unrecognized arguments: {_start_of(rest[0])}")
     if options.max_stale is not None and options.cache is None:
         raise Misuse("--max-stale requires --cache")
     return options
@@ -284,8 +285,11 @@ def _parse_key_command(words: Sequence[str]) -> Arguments | None:
         if re.fullmatch(r"--[a-z][\w-]*(=.*)?" if at == value_at else r"--?[A-Za-z].*", word):
             from kvql_shell import foreign_options
 
-            known = foreign_options.advice(word, parser.options, name)
-            raise Misuse(f"unknown option {word}; {known or 'if it is a key or a value, put -- before it'}")
+            line = foreign_options.CommandLine(options.target, name, options.operands, options.form)
+            known = foreign_options.advice(word, parser.options, line) or "if it is a key or a value, put -- before it"
+            raise Misuse(f"unknown option {_start_of(word)}; {known}")
+    if options.form is not None:
+        options.form = format_named(options.form)
     if len(options.operands) not in _OPERAND_COUNTS[synopsis]:
         advice = "; put quotes around an argument that contains spaces" if options.operands else ""
         raise Misuse(f"usage: kvql TARGET {name} {synopsis}{advice}")
@@ -296,6 +300,11 @@ def _parse_key_command(words: Sequence[str]) -> Arguments | None:
     return options
 
 
+def _start_of(argument: str) -> str:
+    """Return an unknown argument up to its first space or ``=``. The rest may be a secret."""
+    return re.sub(r"(?s)([\s=]).+", r"\1…", argument)
+
+
 def format_named(name: str) -> Format:
     """Return the output format with this name. Raise ``Misuse`` if the name is unknown."""
     try:
@@ -304,6 +313,20 @@ def format_named(name: str) -> Format:
         meant = nearest(name, list(Format))
         hint = f" did you mean {meant}?" if meant else ""
         raise Misuse(f"unknown format {name};{hint} the formats are {', '.join(Format)}") from None
+
+
+class _SingleValue(argparse.Action):
+    """Store the value of an option, and refuse a different second one, which argparse would silently prefer."""
+
+    _is_given = False
+
+    def __call__(self, parser: argparse.ArgumentParser, namespace: Any, values: Any, option: str | None = None) -> None:
+        # a later --format only changes how the result looks, and may override the one in a shell alias
+        if option not in (None, "--format") and self._is_given and values != getattr(namespace, self.dest):
+            advice = "; run the command once for each prefix" if option == "--prefix" else ""
+            raise Misuse(f"{option} can only be given once{advice}")
+        self._is_given = True
+        setattr(namespace, self.dest, values)
 
 
 class _Parser(argparse.ArgumentParser):
@@ -317,6 +340,7 @@ class _Parser(argparse.ArgumentParser):
             allow_abbrev=False,
             argument_default=argparse.SUPPRESS,
         )
+        self.register("action", None, _SingleValue)
 
     @property
     def options(self) -> list[str]:
@@ -336,7 +360,7 @@ class _Parser(argparse.ArgumentParser):
             return options
         if not surplus:
             return options
-        message = f"unrecognized arguments: {' '.join(surplus)}"
+        message = f"unrecognized arguments: {_start_of(surplus[0])}"
         if "--set" in words and re.match(r"\w+=", surplus[0]):
             raise Misuse(f"{message}; put --set before each parameter")
         if self.prog == "kvql" and re.fullmatch(r"[^-].*\.(kvql|sql)", surplus[0]):
@@ -347,8 +371,14 @@ class _Parser(argparse.ArgumentParser):
             raise Misuse(f"{message}; did you mean kvql TARGET {meant} {KEY_COMMANDS[meant][0]}?")
         from kvql_shell import foreign_options
 
-        explain = foreign_options.advice if self.prog in ("kvql", "kvql run") else foreign_options.similar
-        if known := explain(surplus[0], self.options):
+        line = foreign_options.CommandLine(options.target, operands=surplus[1:])
+        if self.prog == "kvql" and surplus[0] in ("ping", "schema", "ui"):
+            raise Misuse(f"{surplus[0]} is a subcommand and must come first; use kvql {surplus[0]} {line.shown_target}")
+        if self.prog in ("kvql", "kvql run"):
+            known = foreign_options.advice(surplus[0], self.options, line)
+        else:
+            known = foreign_options.similar(surplus[0], self.options)
+        if known:
             raise Misuse(f"{message}; {known}")
         if self.prog == "kvql" and not surplus[0].startswith("-") and (len(surplus) > 1 or " " in surplus[0]):
             message += "; to run a statement, put it in quotes after -c"
@@ -485,7 +515,7 @@ def _key_commands() -> _Parser:
     add("--help", action="help", help="show this help message and exit")
     add("--json", action="store_true", help="with put or upsert, read VALUE as JSON, such as 5, false or [1]")
     add("--ttl", metavar="DURATION", help="with put or upsert, make the pair expire after a time such as 60s")
-    add("--format", dest="form", choices=[str(f) for f in Format], metavar="NAME", help="print rows in this format")
+    add("--format", dest="form", metavar="NAME", help="print rows in this format")
     add("--no-header", action="store_true", help="omit the column names (table, csv, tsv)")
     add("--read-only", action="store_true", help="open the store without modifying any files")
     _own_store(parser)

@@ -400,7 +400,7 @@ def test_an_export_to_a_closed_pipe(kvql: Kvql, tmp_path: Path) -> None:
     [
         ("./shop a.kvql", "a.kvql; for a script, use kvql TARGET -f FILE"),
         ("format a.kvql", "kvql fmt FILE"),
-        ("run a.kvql ./shop --set a=1 b=2", "b=2; put --set before each parameter"),
+        ("run a.kvql ./shop --set a=1 b=2", "b=…; put --set before each parameter"),
         ("./shop other", "unrecognized arguments: other\nusage: "),
     ],
 )

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import os
+import re
+import shlex
 import sys
 from decimal import Decimal
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
+from kvql_server.main import main as server_main
 from kvql_shell.arguments import parse
 from kvql_shell.exits import Misuse
 from kvql_shell.main import main
@@ -80,6 +84,16 @@ def test_released_command_lines_keep_their_meaning(line: str, target: str, tmp_p
         ("./s -c COUNT --json", "^unrecognized arguments: --json; use --format json$"),
         ("./s -c COUNT --dry-run", "--preview -c STATEMENT$"),
         ("./s --scan", "kvql TARGET keys"),
+        ("./s -At -c COUNT", "use --format tsv --no-header$"),
+        ("./s get k --format env", "unknown format env"),
+        ("kvql://ann@host/shop delete -recurse a/", "DELETE FROM shop WHERE"),
+        ("@prod delete -recurse a/", "DELETE FROM NAMESPACE_NAME WHERE"),
+        ("kvql://ann:hunter2@host/shop ping", "use kvql ping TARGET$"),
+        ("copy a b --prefix web/ --prefix api/", "--prefix can only be given once"),
+        ("./s exec --prefix web/ --prefix=api/ -- env", "--prefix can only be given once"),
+        ("./s put k v --ttl 1s --ttl 1h", "--ttl can only be given once"),
+        ("./s --user ann --username bob", "--username can only be given once"),
+        ("migrate m ./s --baseline 1 --baseline 2", "--baseline can only be given once"),
         ("./s delete web/ --prefix", "DELETE FROM"),
         ("./s export a.json", "EXPORT TO"),
         ("copy a b --replcae", r"did you mean --replace\?$"),
@@ -88,6 +102,78 @@ def test_released_command_lines_keep_their_meaning(line: str, target: str, tmp_p
 def test_mistakes(line: str, advice: str) -> None:
     with pytest.raises(Misuse, match=advice):
         parse(line.split())
+
+
+def test_a_harmless_repetition_is_accepted() -> None:
+    options = parse(["./s", "--format", "csv", "--format", "json", "--user", "ann", "--user", "ann"])
+    assert (options.form, options.user) == ("json", "ann")
+
+
+@pytest.fixture
+def settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert main(["./s", "-c", """PUT app/n 41, db {"password": "pw"}, 'it''s$x/a' 1, other 2"""]) == 0
+
+
+def suggested(line: str) -> list[str]:
+    """Return the words of the first command that the error for a command line suggests."""
+    with pytest.raises(Misuse) as failure:
+        parse(["./s", *shlex.split(line)])
+    return shlex.split(re.split(r", or |; to ", str(failure.value).partition(" use ")[2])[0])
+
+
+@pytest.mark.usefixtures("settings")
+@pytest.mark.parametrize(
+    ("line", "printed"),
+    [
+        ("ttl app/n", "key.ttl"),
+        ("incr app/n", "42"),
+        ("history app/n", "41"),
+        ("ping", ""),
+        ("get -field=password db", "pw"),
+        ("get -field password db", "pw"),
+        ("get --prefix app/", "app/n"),
+    ],
+)
+def test_a_suggested_command_runs(line: str, printed: str, capfd: pytest.CaptureFixture[str]) -> None:
+    program, *words = suggested(line)
+    assert program == "kvql" and main(words) == 0
+    assert printed in capfd.readouterr().out
+
+
+@pytest.mark.usefixtures("settings")
+def test_a_suggested_command_keeps_to_the_prefix(tmp_path: Path) -> None:
+    for line, name in (("export app/", "data.jsonl"), ("get --prefix app/ --format env", "settings.env")):
+        assert main(suggested(line)[1:]) == 0
+        [exported] = Path(name).read_text().splitlines()
+        assert "app/n" in exported
+    assert main(suggested("""delete -recurse "it's$x/" """)[1:]) == 0
+    assert stored(tmp_path).keys() == {"app/n", "db", "other"}
+
+
+@pytest.mark.usefixtures("settings")
+def test_hints_about_the_server_program() -> None:
+    program, *words = suggested("backup ./bak")
+    assert program == "kvql-server" and CliRunner().invoke(server_main, words).exit_code == 0
+    assert main(["./bak", "has", "other"]) == 0
+    refused = CliRunner().invoke(server_main, ["start", "--port", "7500"])
+    assert refused.exit_code == 2 and "--listen 127.0.0.1:7500" in refused.output
+
+
+@pytest.mark.usefixtures("settings")
+def test_hints_name_the_namespace(capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["./s", "-c", "SELECT count(*) FROM kv"]) == 3
+    assert "the only existing one is main" in capfd.readouterr().err
+    assert main(["./s", "-c", "GRANT SELECT ON 'app_1/*' TO app"]) == 4
+    grant = capfd.readouterr().err.partition("HINT: use ")[2].strip()
+    assert grant == r"GRANT READ ON NAMESPACE main WHERE KEY LIKE 'app\_1/%' TO app"
+    assert main(["./s", "-c", f"CREATE ROLE app; {grant}"]) == 0
+
+
+def test_upsert_finds_the_type_of_a_row(tmp_path: Path) -> None:
+    target = f"kvql+file:{tmp_path / 's'}?ns=t"
+    assert main([target, "-c", "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1)"]) == 0
+    assert main([target, "upsert", "1", '{"id": 1, "n": 2}']) == 0
 
 
 def test_arguments_are_stored_unchanged(kvql: Kvql, tmp_path: Path) -> None:
