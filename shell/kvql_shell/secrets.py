@@ -32,7 +32,7 @@ _PLAIN_COMMAND: Final = re.compile(r"""\s*\\(?!set\b)[^'"]*""")
 _WORD: Final = re.compile(r"\w+")
 _WITHOUT_VALUES: Final = (
     ast.Get, ast.Has, ast.DeleteKeys, ast.KeyTransfer, ast.ShowKeys, ast.ShowData, ast.ShowPrefixes, ast.ShowDiff,
-    ast.ShowHistory, ast.RestoreRevision, ast.Option, ast.AsOf, ast.Export, ast.Import, ast.Pop,
+    ast.ShowHistory, ast.RestoreRevision, ast.Option, ast.AsOf, ast.Export, ast.Import, ast.Pop, ast.SourceFile,
 )  # fmt: skip
 _OTHER_FIELDS: Final = frozenset({"key", "keys", "limit", "offset", "ttl", "comment", "batch_size", "from_revision"})
 
@@ -58,6 +58,11 @@ def may_concern(text: str, in_use: str | None, secret: Collection[str]) -> bool:
     """Return whether a text may be about one of these namespaces. It needn't be a valid statement."""
     named = _words(text)
     return bool(made_secret(text)) or in_use in secret or any(_words(name) <= named for name in secret)
+
+
+def has_values(text: str, in_use: str | None, secret: Collection[str]) -> bool:
+    """Return whether a statement may contain values of one of these namespaces."""
+    return may_concern(text, in_use, secret) and without_values(text) != text
 
 
 def without_values(text: str) -> str:

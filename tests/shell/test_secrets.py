@@ -5,19 +5,25 @@ from __future__ import annotations
 import io
 import json
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from kvql_shell import secrets
+from kvql_shell.config import Target
 from kvql_shell.main import main
 from kvql_shell.prompt.history import History
 from kvql_shell.prompt.names import ServerNames
 from kvql_shell.render import Format, Style
 from kvql_shell.render.differences import Change
 from kvql_shell.render.watch_events import Live, without_values
+from kvql_shell.session import Access
 
 import kvql
 from kvql.client import connect
+from tests.servers import PASSWORDS, Server
+from tests.shell.commands.test_diff import typed as type_entry
+from tests.shell.commands.test_undo import prompt
 
 MARK = "zq7"
 SETUP = f"""
@@ -193,3 +199,66 @@ def test_the_history_file_hides_only_the_values_of_secret_namespaces(run: Run) -
         names.close()
     saved = Path("history").read_text()
     assert "+UPSERT colour red" in saved and MARK not in saved
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("a.env", f"{MARK} no equals"),
+        ("a.toml", f"{MARK} no equals"),
+        ("a.yaml", f"a: !{MARK}"),
+        ("a.yaml", f"a: *{MARK}"),
+    ],
+)
+def test_an_invalid_line_of_a_file_is_not_quoted(run: Run, name: str, text: str) -> None:
+    Path(name).write_text(text)
+    _, said = run("copy", name, "./vault", "--replace", "--dry-run")
+    assert "line 1" in said and MARK not in said
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("set", "db", MARK),
+        ("hset", "db", "field", MARK),
+        (f"UPSERT db {MARK}",),
+        ("get", "db", f"--token={MARK}"),
+        ("exec", f"TOKEN={MARK}", "--", "env"),
+    ],
+)
+def test_an_unknown_argument_is_not_repeated(run: Run, words: tuple[str, ...]) -> None:
+    code, said = run("./vault", *words)
+    assert code == 1 and MARK not in said
+
+
+def test_the_prompt_does_not_repeat_typed_values(run: Run) -> None:
+    shell = prompt(Access(Target("./vault")))
+    with closing(shell.session):
+        said = type_entry(shell, f"SET x/a {MARK}")
+        assert "ERROR" in said and "did you mean UPSERT?" in said
+        for entry in (f"UPSERT a {MARK}", f"UPSERT b {MARK}", "undo", "USE plain", "PUT c visible", "\\save s.kvql"):
+            said += type_entry(shell, entry)
+    script = Path("s.kvql").read_text()
+    assert "last change: UPSERT …" in said and MARK not in said + script
+    assert "-- UPSERT a (hidden);" in script and "\nPUT c visible;" in script
+
+
+def test_an_import_into_a_plain_namespace_is_refused(run: Run) -> None:
+    assert run("./vault", "-c", "EXPORT TO 'vault.kvql'")[0] == 0
+    statement = "IMPORT FROM 'vault.kvql' INTO plain"
+    code, said = run("./vault", "-c", statement)
+    assert code == 3 and "plain is not secret" in said
+    assert run("./vault", "-c", f"{said.partition(', run ')[2]}; {statement}")[0] == 0
+
+
+@pytest.mark.long
+def test_an_upsert_is_not_audited_as_a_read(run: Run, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    with server.connect("tokens", "admin") as connection:
+        connection.executescript("CREATE NAMESPACE tokens WITH (secret = TRUE); PUT written 1, seen 2")
+    monkeypatch.setenv("KVQL_PASSWORD", PASSWORDS["admin"])
+    login = (f"{server.url}/tokens", "--ca", str(server.ca))
+    assert run(*login, "upsert", "written", "3")[0] == 0
+    assert run(*login, "upsert", "written", "three")[0] == 3
+    assert run(*login, "get", "seen", "--format", "tsv")[0] == 0
+    reads = "".join([line for line in server.logs[-1].read_text().splitlines() if "read_secret" in line])
+    assert "'seen'" in reads and "'written'" not in reads

@@ -326,7 +326,8 @@ class Shell:
         with self._undo_list.recording(None, f"\\edit {key}", len(self._log.committed)):
             self.undo = edit.run(key) or self.undo
         if edit.change is not None:
-            self._log.add(LoggedStatement.of(edit.change), client.transaction_state)
+            entry = replace(LoggedStatement.of(edit.change), namespace=client.namespace)
+            self._log.add(entry, client.transaction_state)
         if self.session.file is not None:
             self.session.file.report_changes(self.output)
 

@@ -14,6 +14,7 @@ from kvql.files.host import Host
 from kvql.language.names import counted, exact, is_metadata, short
 from kvql.node import Node, found
 from kvql.printer import unparse
+from kvql_shell import secrets
 from kvql_shell.commands.session_log import LoggedStatement, SessionLog
 from kvql_shell.exits import Misuse
 from kvql_shell.render.terminal_text import safe
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 
 _HIDDEN: Final = ast.Literal("***")
 _HAS_PASSWORD: Final = "it contains a password"
+_HAS_SECRET: Final = "it may contain values of a secret namespace"
 _NAMES_HISTORY: Final = (
     "it refers to this store's revisions or sessions, which would mean something else in another store"
 )
@@ -44,7 +46,12 @@ def save(log: SessionLog, session: Session, output: Output, path: str) -> None:
     client = session.client
     log.observe(client.transaction_state)
     entries = [*_setup(log, session), *_mark_undone(log.committed)]
-    script = _Script(path, _password_variables(log))
+    secret = {name for entry in entries for name in secrets.made_secret(entry.text)}
+    try:
+        secret |= secrets.namespaces(client)
+    except Error:  # you must be able to save your work while the server is down
+        output.warning("could not find out which namespaces are secret, so the script may contain their values")
+    script = _Script(path, _password_variables(log), secret)
     for entry in entries:
         script.add(entry)
     destination = Destination(Host(client), ast.Literal(path))
@@ -143,25 +150,29 @@ def _names_history(statement: ast.Statement) -> bool:
 class _Script:
     """Collects the lines of a script that will be saved at ``path``."""
 
-    def __init__(self, path: str, password_variables: set[str | int]) -> None:
+    def __init__(self, path: str, password_variables: set[str | int], secret: set[str]) -> None:
         self.lines: list[str] = []
         self.warnings: list[str] = []
         self.count = 0
         self._folder = script_folder(path)
         self._path = path
         self._password_variables = password_variables
+        self._secret = secret
         self._rules = "kvql"
 
     def add(self, entry: LoggedStatement) -> None:
         statement = entry.statement
         if (hidden := _without_password(statement, self._password_variables)) is not None:
             self._comment_out(unparse(hidden), _HAS_PASSWORD)
+        elif secrets.has_values(entry.text, entry.namespace, self._secret):
+            lines = secrets.without_values(entry.text).splitlines()
+            self._comment_out("\n".join([line.removeprefix("-- ") for line in lines]), _HAS_SECRET)
         elif entry.problem is not None:
             self._comment_out(entry.text, entry.problem)
         elif _names_history(statement):
             self._comment_out(entry.text, _NAMES_HISTORY)
             if isinstance(statement, ast.Let):  # later statements need the variable
-                self._append(entry.as_constant())
+                self.add(entry.as_constant())
             elif isinstance(statement, ast.Restore | ast.RestoreRevision | ast.RestoreNamespace):
                 self._warn("the script may repeat changes that you undid; remove those statements before you run it")
         else:

@@ -37,6 +37,8 @@ class LoggedStatement:
     """The reason why a script can't repeat it."""
     undo: str | None = None
     """The statement that the shell suggested to undo it."""
+    namespace: str = ""
+    """The namespace that was in use."""
 
     @classmethod
     def of(cls, statement: ast.Statement) -> LoggedStatement:
@@ -46,7 +48,8 @@ class LoggedStatement:
     def as_constant(self) -> LoggedStatement:
         """Return a LET that assigns the same value without computing it again."""
         assert isinstance(self.statement, ast.Let)
-        return replace(self.of(ast.Let(self.statement.name, ast.Literal(self.value))), value=self.value)
+        constant = self.of(ast.Let(self.statement.name, ast.Literal(self.value)))
+        return replace(constant, value=self.value, namespace=self.namespace)
 
 
 class SessionLog:
@@ -179,7 +182,7 @@ class LoggingRunner(script.Runner):
             super().execute(statement, start, source)
             return
         self.log.observe(self.client.transaction_state)
-        entry = LoggedStatement(statement, source, self.text.reading.rules)
+        entry = LoggedStatement(statement, source, self.text.reading.rules, namespace=self.client.namespace)
         done_before = self.outcome.done
         undo_before = self.undo
         self._has_kept_file = False

@@ -10,6 +10,7 @@ from kvql import ast, errors, parser
 from kvql.errors import Error, Reason
 from kvql.printer import unparse
 from kvql.result import Notice, Result
+from kvql_shell import secrets
 from kvql_shell.commands.undo_list import LASTING, Change
 from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
@@ -32,7 +33,10 @@ def undo_last(shell: Shell, changes: list[Change], options: str) -> Change | Non
         raise Misuse("cannot undo while a transaction is open; run ROLLBACK to discard its changes, or COMMIT first")
     if client.foreign is not None:
         raise Misuse("cannot undo on a Redis server, because it keeps no history")
+    secret = secrets.namespaces(client) if changes else set()
     while changes:
+        if secrets.has_values(changes[-1].text, changes[-1].namespace, secret):
+            changes[-1] = changes[-1]._replace(title=f"{changes[-1].title.split()[0]} …")
         preview = _preview(shell, changes, options)
         if preview.rows:
             return _confirmed(shell, changes, options)

@@ -39,6 +39,10 @@ class Change(NamedTuple):
     oldest: int = 0
     is_partial: bool = False
     """Whether some of its effects may be among the ``LASTING`` ones."""
+    text: str = ""
+    """The whole statement, which ``title`` may shorten."""
+    namespace: str = ""
+    """The namespace that was in use."""
 
 
 class UndoList:
@@ -106,7 +110,7 @@ class UndoList:
         finally:
             self._revisions = {one for one in (*self._revisions, client.last_revision) if one > earlier}
             if client.foreign is None and (self._revisions or is_uncertain):
-                change = Change(_title(statement, text), log_position)
+                change = Change(_title(statement, text), log_position, text=text, namespace=client.namespace)
                 self.changes.extend(self._completed(change, statement, since))
 
     def _completed(self, change: Change, statement: ast.Statement | None, since: int | None) -> Iterator[Change]:

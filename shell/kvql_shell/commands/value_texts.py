@@ -38,7 +38,12 @@ def from_text(text: str, old: Any) -> Any:
     kind = type_of(old)
     if kind is Type.TEXT:
         return text if old.endswith("\n") else text.removesuffix("\n")
-    if old is None or kind is Type.JSON:
+    return as_type(text, kind)
+
+
+def as_type(text: str, kind: Type) -> Any:
+    """Read a text as a value of a type other than TEXT, or raise ``ValueError``."""
+    if kind in (Type.NULL, Type.JSON):
         new = json_value(text)
     else:
         try:
@@ -46,7 +51,7 @@ def from_text(text: str, old: Any) -> Any:
         except (ValueError, KeyError, ArithmeticError, Error):
             new = None
     new = from_python(new)
-    if old is not None and type_of(new) is not kind:
+    if kind is not Type.NULL and type_of(new) is not kind:
         wanted = "an object or an array" if kind is Type.JSON else f"of type {kind.name.lower()}"
         raise ValueError(f"{shorten(text.strip())} is not {wanted}; to change the type, use UPDATE")
     return new

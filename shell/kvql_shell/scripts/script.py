@@ -369,6 +369,8 @@ class Runner(runner.Runner):
             if secrets.may_concern(source, self.client.namespace, secrets.namespaces(self.client)):
                 error.message = f"syntax error at or near {HIDDEN}"
                 error.hint = "the statement is not shown, because it may contain secret values"
+                if error.facts.get("is_translated") and (meant := error.facts.get("suggestion")):
+                    error.hint += f"; did you mean {meant.split()[0]}?"
                 error.about(is_secret=True, suggestion=None)
 
     def _naming(self, statement: ast.Statement | None) -> Naming | None:
@@ -389,11 +391,12 @@ class Runner(runner.Runner):
         outcome.code = outcome.code or exits.code(error)
         outcome.ended |= exits.code(error) == exits.CONNECTION
         self.progress.clear()
-        if error.sqlstate == errors.SYNTAX and self.ask is None and isinstance(source, str):
-            self._censor_syntax_error(error, source)  # at a prompt, the statement is on the screen anyway
+        if error.sqlstate == errors.SYNTAX and isinstance(source, str):
+            self._censor_syntax_error(error, source)
         if not error.facts.get("is_secret"):
             error.hint = self._hint(error, source)
-        if (habits := self._typed_habits) is not None and not self.interrupt.count:
+        is_censored = error.sqlstate == errors.SYNTAX and error.facts.get("is_secret")
+        if (habits := self._typed_habits) is not None and not (self.interrupt.count or is_censored):
             habits.note_error(self.client, error, source)
         if text.name is None and outcome.mistake is None and error.span is not None:
             outcome.mistake = start + error.span.start

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any
 
 from kvql import ast, errors
 from kvql.errors import Error
-from kvql.language.names import prefix_pattern, resembles_summary
+from kvql.language.names import prefix_pattern
 from kvql.node import changed
 from kvql.result import Notice, Result, ResultColumn
-from kvql.values import Type, display, from_python, quote, to_python, type_of
+from kvql.values import Type, display, from_python, quote, type_of
 from kvql.values.intervals import parse_interval
 from kvql_shell import exits
 from kvql_shell.exits import Misuse
@@ -75,35 +75,41 @@ def _keeping_type(client: Client, statement: ast.Upsert) -> ast.Upsert:
     """Convert the text of an upsert to the type of the existing value. Errors don't quote it, as it may be a secret."""
     [pair] = statement.pairs
     assert isinstance(pair.key, ast.Literal) and isinstance(pair.value, ast.Literal)
-    try:
-        [(key, old, *_)] = client.run(ast.Get((pair.key,))).rows
-    except Error as e:
-        if e.sqlstate not in (errors.NO_SUCH_KEY, errors.NO_SUCH_NAMESPACE):
-            raise
+    name = _type_name(client, pair.key)
+    if name in (None, "NULL", type_of(pair.value.value).name):
         return statement
-    if old is None or type(old) is type(pair.value.value):
-        return statement
-    kind = type_of(old)
-    is_collection = resembles_summary(to_python(old))
-    new = None if is_collection else _converted(pair.value.value, old)
+    kind = Type.__members__.get(name or "")  # a collection has none of these types
+    new = None if kind is None else _converted(pair.value.value, kind)
     if new is None:
-        what = "a collection" if is_collection else "a JSON object or array" if kind is Type.JSON else kind.name.lower()
+        what = "a collection" if kind is None else "a JSON object or array" if kind is Type.JSON else kind.name.lower()
         raise errors.error(
             errors.BAD_CAST,
-            f"the new value does not fit the type of key {quote(key)}, which is {what}",
+            f"the new value does not fit the type of key {quote(pair.key.value)}, which is {what}",
             hint="to change the type, add --json and write the value as JSON, or delete the key first",
         )
     converted: ast.Upsert = changed(statement, pairs=(ast.Pair(pair.key, ast.Literal(new)),))
     return converted
 
 
-def _converted(given: Any, old: Any) -> Any:
-    """Return a string or bytes as a value of the type of ``old``, or None if it doesn't fit."""
-    from kvql_shell.commands.value_texts import from_text
+def _type_name(client: Client, key: ast.Literal) -> str | None:
+    """Return the ``key.type`` of a key, or None if it is missing. Reading its value would be audited if it's secret."""
+    try:
+        [(stored_key, exists, *_)] = client.run(ast.Has((key,))).rows  # a table may spell the key differently
+        rows = list(client.run("SELECT key.type WHERE key = ?", [stored_key]).rows) if exists else []
+    except Error as e:
+        if e.sqlstate != errors.NO_SUCH_NAMESPACE:
+            raise
+        return None
+    return str(rows[0][0]) if rows else None
+
+
+def _converted(given: Any, kind: Type) -> Any:
+    """Return a string or bytes as a value of another type, or None if it doesn't fit."""
+    from kvql_shell.commands.value_texts import as_type
 
     if type(given) is str:
         with suppress(ValueError, Error):
-            return given.encode() if type(old) is bytes else from_text(given, old)
+            return given.encode() if kind is Type.BYTES else as_type(given, kind)
     return None
 
 

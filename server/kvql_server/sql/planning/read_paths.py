@@ -101,12 +101,14 @@ def mark_audited(planner: Planner) -> None:
     for source in planner.pairs:
         if not source.table.record.is_secret:
             continue
+        # the type of a value doesn't reveal it
+        revealing = [node for node in names if node.reference and node.reference.found.column != "key.type"]
         if write is not None and source is write.target:
             is_read = bool(write.command.returning)
         else:
             of_values = (recorded_reads.VALUE, recorded_reads.MEMBERS)
             is_read = source.table.of_members or any(
-                not path or path[0] in of_values for path in paths_of(source, names)
+                not path or path[0] in of_values for path in paths_of(source, revealing)
             )
         table = cast("MemberTable", source.table).heads if source.table.of_members else source.table
         table.is_audited |= is_read
