@@ -18,6 +18,7 @@ from kvql_server.tools.continuous_backup import far_end, in_folder, sending, sto
 from kvql_server.tools.continuous_backup.points import Points, point_name
 from kvql_server.tools.status import read_manifest
 
+from tests import clocks
 from tests.server.tools.continuous_backup import seaweed
 from tests.server.tools.continuous_backup.fake_s3 import FakeS3
 from tests.server.tools.continuous_backup.rig import KEY, Backup, connect, filled, rows, run, succeeds
@@ -131,8 +132,9 @@ def test_a_table_is_sent_compressed(data, backup):
 
 @pytest.mark.guarantee("backups")
 @pytest.mark.parametrize(("name", "key"), [("plain", None), ("encrypted", KEY)])
-def test_a_backup_of_format_1_is_restored_and_continued(name, key, data, tmp_path):
+def test_a_backup_of_format_1_is_restored_and_continued(name, key, data, tmp_path, monkeypatch):
     """Release 0.5.0 wrote it: a table of 20 rows, and then a second point without the last five."""
+    clocks.set_back(monkeypatch, "2027-01-02")
     backup = Backup(shutil.copytree(HERE / "backup-1" / name, tmp_path / "far"), key)
     table = [(n, f"v{n}") for n in range(1, 21)]
     backup.restore(data)
@@ -140,6 +142,7 @@ def test_a_backup_of_format_1_is_restored_and_continued(name, key, data, tmp_pat
     backup.restore(tmp_path / "earlier", 2)
     with connect(data) as con, backup.writer(data) as writer:
         con.execute("RESTORE REVISION 3")
+        writer.sender.forces = True  # as with --take-over
         writer.send()
         assert writer.sender.find_lost() == []
         assert {piece.number for piece in writer.sender.newest.pieces} >= {1, 3}
