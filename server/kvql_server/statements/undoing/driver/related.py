@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from kvql_server.sql.history.undo_records import UndoRecord
 from kvql_server.statements.show_history.undone import Requests
+from kvql_server.statements.undoing.catalog import definitions
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.rights import Need
 
@@ -71,7 +72,10 @@ async def find(commits: Commits, own: set[int], storages: set[str]) -> Earlier:
         elif requests.undos[request.undo].is_repeatable:
             earlier.complete.add(revision)
     for undo in own & requests.undos.keys() if undos else ():
-        earlier.revisited.update(requests.reached_by(undo) - requests.undos.keys() - own)
+        reached = requests.reached_by(undo)
+        # A constraint must come back together with its rows, but revisited commits are merged in a later part.
+        if not (undos <= reached and undo in commits.definers and definitions.changed_by(commits)):
+            earlier.revisited.update(reached - requests.undos.keys() - own)
     return earlier
 
 
