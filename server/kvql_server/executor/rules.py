@@ -89,7 +89,8 @@ def queries_in(request: pb.Request) -> list[pb.SelectCommand]:
     """Return every query in a request, including subqueries and the query of INSERT, CREATE TABLE AS or CREATE VIEW.
 
     Pass ``statement.request``, or ``statement.execution().request`` to get the values too. A statement that reads a
-    view doesn't contain the view's query, so the rules see that query only when the view is created.
+    view doesn't contain the view's query, so the rules see that query only when the view is created. TAKE arrives as
+    an UPDATE with ``lease_ms``, and with a subquery that finds the next jobs.
     """
     found = list(request.queries)
     name = request.WhichOneof("command")
