@@ -296,6 +296,7 @@ def test_a_dropped_user_with_many_workers(own: Server, admin: Any, warned: list[
 def test_an_ended_session(own: Server, admin: Any, warned: list[Any]) -> None:
     admin.execute("GRANT READ ON NAMESPACE shop TO user")
     with opened(own, "shop", "user") as store:
+        assert store.ttl("a") is None  # only a call that needs the server starts the second session
         sessions = [row[0] for row in admin.execute("SHOW SESSIONS") if row[1] == "user"]
         for session in sessions:
             admin.execute(f"CANCEL {session}")

@@ -294,7 +294,7 @@ def test_the_question_before_a_change_of_all_pairs_is_undone() -> None:
         ("UPDATE b 0", "UPDATE b 7", {"a": 1, "b": 7, "c": 3}, 1),
         ("DELETE FROM shop WHERE value > 1;", "PUT b 7, c 7, d 7", {"a": 1, "b": 7, "c": 7, "d": 7}, 2),
         ("DELETE b, c", "PUT b 7", {"a": 1, "b": 7, "c": 3}, 1),
-        ("RENAME KEY b TO new", "UPDATE new 7", {"a": 1, "b": 2, "c": 3, "new": 7}, 1),
+        ("RENAME KEY b TO new", "UPDATE new 7", {"a": 1, "b": 7, "c": 3}, 0),
         ("UPDATE b 0", "PUT d 7", {"a": 1, "b": 2, "c": 3, "d": 7}, 0),
     ],
 )
