@@ -201,9 +201,11 @@ class Requests:
         standing = self.standing_without(withdrawn) if withdrawn else self.standing
         return standing.keys() - self.left.keys() - self.revived.keys()
 
-    def has_undone_definitions(self, revision: int) -> bool:
-        pending = {*self.left.get(revision, ()), *self.revived.get(revision, ())}
-        return revision in self.standing_at(self.uncommitted) and SYSTEM_NAMESPACE not in pending
+    def with_undone_definitions(self, withdrawn: Collection[int]) -> set[int]:
+        """Return the commits whose definitions are undone, and stay so without the ``withdrawn`` undos."""
+        requested = self.standing_at(self.uncommitted).keys() & self._standing(self.uncommitted, {}, withdrawn)
+        pending = [*self.left.items(), *self.revived.items()]
+        return requested - {revision for revision, storages in pending if SYSTEM_NAMESPACE in storages}
 
     def _find_left(self) -> None:
         for undo in sorted(self.undos):

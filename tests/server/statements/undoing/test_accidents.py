@@ -128,6 +128,22 @@ def test_the_undo_is_exact_and_can_be_undone(store: Store, accident: str, later:
     assert store.state() == right
 
 
+@pytest.mark.parametrize(
+    ("accident", "later"),
+    [
+        ("ALTER TABLE orders ALTER total TYPE int", "UPDATE orders SET total = 1 WHERE id = 2"),
+        ("CREATE TABLE notes (id int PRIMARY KEY); CREATE VIEW v AS SELECT * FROM notes", PAID),
+    ],
+)
+def test_a_range_may_contain_a_schema_change_and_its_undo(store: Store, accident: str, later: str) -> None:
+    before = store.state()
+    first = store.revision + 1
+    undo = store.happen(accident)
+    store(f"{later}; {undo} ON CONFLICT DO NOTHING")
+    store(f"RESTORE REVISION {first} TO {store.revision}")
+    assert store.state() == before
+
+
 def test_a_primary_key_comes_back_over_rows_with_other_keys(store: Store) -> None:
     undo = store.happen("ALTER TABLE lines DROP CONSTRAINT lines_pkey")
     store(f"INSERT INTO lines VALUES (3, 2, 'lid'); {undo}")

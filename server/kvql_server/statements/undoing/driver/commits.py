@@ -185,7 +185,7 @@ class Commits:
         for name in sorted(
             self.traces.sources(max(gaps, default=self.last + 1)) if may_have_gaps and not reasons else ()
         ):
-            if not self._is_known(name):
+            if not (self._is_known(name) or await self._was_view(name)):
                 reasons.append("a namespace was removed permanently")
                 movers |= self.traces.readers({name})
         doubtful = []
@@ -218,6 +218,11 @@ class Commits:
         relations = [one for catalog in self.catalogs for one in (*catalog.live.values(), *catalog.dropped.values())]
         is_table = not (is_temporary(name) or is_of_catalog(name) or name == commit_statement_format.UNNAMED)
         return not is_table or any(name in (one.name, first_name(one.storage)) for one in relations)
+
+    async def _was_view(self, name: str) -> bool:
+        """Return whether a name belonged to a view that existed only between the first commit and the last."""
+        relation = (await self.catalog_at(min(self.traces.readers({name})))).named.get(name)
+        return relation is not None and relation.record.view is not None
 
     async def _may_have_written(self, relation: Relation, names: set[str], gaps: set[int]) -> bool:
         """Return whether there is a sign that one of the ``gaps`` has written a table whose history lacks them."""

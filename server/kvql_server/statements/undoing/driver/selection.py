@@ -171,7 +171,7 @@ class Selection:
         pending = (requests.left.keys() | requests.revived.keys()) & requests.standing.keys()
         self._partly_undone = pending - requests.untouched
         self._doubts = requests.doubts(self.matching)
-        await self.divide(self._undone, set(filter(requests.has_undone_definitions, pending)))
+        await self.divide(self._undone, pending & requests.with_undone_definitions(self.matching))
 
     async def _check_horizon(self, after: int, until: int) -> None:
         """Refuse a selection that reaches back before the user's access began. One without a start begins there."""

@@ -246,7 +246,7 @@ class Undo:
         selection = await self._exactly(own.chosen | others)
         self.commits.revisited = others - requests.standing.keys()
         retried = {one for one in requests.left.keys() | requests.revived.keys() if one in requests.standing}
-        only_rows = (others - retried) | set(filter(requests.has_undone_definitions, retried))
+        only_rows = (others - retried) | (retried & requests.with_undone_definitions(own.chosen))
         await selection.divide((), only_rows | (others if is_needed else set()))
         try:
             return await self._prepare_parts(selection, skips=not is_needed)

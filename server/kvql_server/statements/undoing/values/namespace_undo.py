@@ -19,7 +19,7 @@ from kvql_server.catalog import column_history
 from kvql_server.catalog.auth import WRITE, rights_on
 from kvql_server.catalog.records import Constraint, Namespace
 from kvql_server.collections import heads
-from kvql_server.engines.base import Change, Entry, members_storage
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Entry, members_storage
 from kvql_server.model import validation, write_metadata
 from kvql_server.model.sameness import is_same_value
 from kvql_server.model.write_metadata import Kind
@@ -97,7 +97,8 @@ class PairUndo:
         """The keys that ``renames`` has dealt with."""
         self.moved: set[str] = set()
         """Those of them to which a pair was renamed. Such a pair is not a copy."""
-        self.has_earlier_undos = commits.has_earlier_undos(relation.storage)
+        self.has_earlier_undos = not target.materialized and commits.has_earlier_undos(relation.storage)
+        """Whether rows may have to be replayed. Those of a materialized view only go back as a whole REFRESH."""
         self.skipped: set[str] = set()
         """The skipped keys whose data may have moved, or may belong with other rows."""
         self.is_held = self.id in report.held
@@ -262,7 +263,11 @@ class PairUndo:
     async def _undo_changes(self) -> None:
         if self.id not in self._commits.written and not self.values.changes_all:
             return
+        if self.target.materialized and self._commits.is_mixed:
+            return  # a REFRESH goes back together with the view's definition, which a mixed part leaves alone
         if self.target.materialized and (self.id in self._report.withdrawn or self._was_refreshed_later()):
+            for storage in (self.id[0], SYSTEM_NAMESPACE):
+                self._report.unreverted.add_commits(storage, self._commits.sizes[self.id[0]])
             return  # its rows belong to the REFRESH that stays
         writes = self._transaction.writes
         self._is_unwritten = not writes.of(self.id[0]) and self.id[0] not in writes.cleared

@@ -98,6 +98,13 @@ def test_an_undo_never_mixes_two_refreshes(store: Store, refresh: str) -> None:
     assert store(f"{first}; {TOTALS}") == OLD
 
 
+@pytest.mark.parametrize("refresh", REFRESHES)
+def test_a_merge_retries_the_refresh_that_an_earlier_undo_left(store: Store, refresh: str) -> None:
+    first = store.happen(refresh)
+    second = store.happen(f"INSERT INTO sale VALUES (4, 'mug', 9); {refresh}")
+    assert store(f"{first}; {second} ON CONFLICT MERGE; {TOTALS}") == OLD
+
+
 def test_an_undo_by_a_condition_never_mixes_them_either(store: Store) -> None:
     plain, concurrent = REFRESHES
     undo = store.release(
