@@ -54,6 +54,16 @@ def test_the_page_names_extras_and_metrics_that_exist():
     assert all(f"| `{name}` |" in metrics for name in re.findall(r"`kvql_(\w+)`", PAGE))
 
 
+def test_the_commands_that_create_a_key_never_overwrite_one(tmp_path):
+    needs.program("openssl", "apt-get install openssl")
+    commands = re.findall(r"^.*openssl rand .*/etc/kvql\.key.*$", PAGE, re.MULTILINE)
+    assert commands
+    for command in commands:
+        (tmp_path / "kvql.key").write_text("the only key")
+        done = subprocess.run(["bash", "-c", command.replace("/etc/", "")], cwd=tmp_path, capture_output=True)
+        assert done.returncode and (tmp_path / "kvql.key").read_text() == "the only key"
+
+
 @pytest.mark.long
 def test_the_page_leads_to_a_restored_store(tmp_path, monkeypatch):
     needs.program("curl", "apt-get install curl")
