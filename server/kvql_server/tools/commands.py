@@ -383,6 +383,9 @@ def reset_time(folder: str, yes: bool) -> None:
 @click.option(
     "--take-over", is_flag=True, help="Let a restored or copied store replace the original as the backup's writer."
 )
+@click.option(
+    "--give-up", type=int, metavar="REVISION", help="Take over without the backup's commits up to its newest REVISION."
+)
 @click.option("--for-server", is_flag=True, hidden=True)
 def backup(target: str, to: str, as_of: str | None, partial: bool, **flags: Any) -> None:
     """Back up a store, even while it is in use.
@@ -529,6 +532,7 @@ def _send(
     no_encryption: bool,
     keep: str | None,
     take_over: bool,
+    give_up: int | None,
     for_server: bool,
 ) -> None:
     from kvql_server.system import audit, hangup
@@ -543,6 +547,8 @@ def _send(
         fail("--follow is not supported on Windows; use Task Scheduler to run the backup regularly", USAGE)
     if interval is not None and not follow:
         fail("--interval requires --follow", USAGE)
+    if give_up is not None and not take_over:
+        fail("--give-up requires --take-over", USAGE)
     with _exit_codes(folder):
         options = backup_options.for_writing(url, key_file, no_encryption, keep)
         interval_s = backup_options.seconds_of(interval, "--interval")
@@ -551,17 +557,18 @@ def _send(
             return
         with places.opened(folder):
             if not follow:
-                _send_once(folder, options, take_over=take_over)
+                _send_once(folder, options, take_over=take_over, give_up=give_up)
                 return
             with following.writer(folder, options) as writer:
                 writer.sender.forces = take_over
+                writer.sender.gives_up = give_up
                 audit.start_logging("json" if for_server else "text", "info")
                 hangup.listen()
                 with ending.ending(options.address.name, with_input=for_server) as wait:
                     writer.follow(wait, interval_s)
 
 
-def _send_once(folder: str, options: backup_options.Options, *, take_over: bool) -> None:
+def _send_once(folder: str, options: backup_options.Options, *, take_over: bool, give_up: int | None) -> None:
     from kvql_server.tools.continuous_backup import follower_requests, following
 
     point = None
@@ -569,12 +576,13 @@ def _send_once(folder: str, options: backup_options.Options, *, take_over: bool)
         try:
             with following.writer(folder, options) as writer, _progress() as writer.sender.show:
                 writer.sender.forces = take_over
+                writer.sender.gives_up = give_up
                 point = writer.once()
             sent = f"{writer.sender.sent_bytes:,} bytes sent"
             warnings = [writer.upkeep_error]
         except base.Locked:
-            # a follower keeps its own period, so it cannot take another one
-            if not (options.keep_s == 0 or (take_over and options.keep_s is None)):
+            # a follower keeps its own period, so it cannot take another one, and a request cannot carry a revision
+            if give_up is not None or not (options.keep_s == 0 or (take_over and options.keep_s is None)):
                 raise
             point = follower_requests.send(folder, options, forces=take_over)
             sent = "sent by the running backup process"

@@ -73,13 +73,8 @@ class InFolder:
 
     def _check_mounted(self, device: int | None) -> None:
         """A new backup in the place of a missing disk would fill the disk below it, and would be lost with that one."""
-        if os.path.isdir(self._path(POINTS)):
-            return
-        nearest = self._root
-        while not os.path.exists(nearest):
-            nearest = os.path.dirname(nearest)
-        has_vanished = self._device is not None and nearest != self._root
-        if has_vanished or device not in (None, os.stat(nearest).st_dev):
+        has_existed = device is not None or self._device is not None
+        if has_existed and not os.path.isdir(self._path(POINTS)):
             raise Away(
                 f"the backup at {self._name} is missing; "
                 f"mount its disk, or create the folder {self._path(POINTS)} to start a new backup"

@@ -99,7 +99,7 @@ class Marks:
         """Raises :class:`base.Locked` if another process sends this folder to this URL."""
         self._stem = stem = stem_of(folder, address)
         self.lock = os.fsencode(f"{stem}.lock")
-        self._report_path = f"{stem}.json"
+        self.report_path = f"{stem}.json"
         self._file = _opened(f"{stem}.lock")
         self._folder_id = str(os.stat(folder).st_ino)
         if self._file is None:
@@ -109,7 +109,7 @@ class Marks:
             if not wait_for(partial(_try_lock, self._file), LOCK_WAIT_S):
                 self.close()
                 raise base.Locked(f"another process is already backing up {folder} to {address.name}")
-        self.report = backup_reports.read(self._report_path)
+        self.report = backup_reports.read(self.report_path)
         self.remove_requests(self.requests())  # those of a killed command, or of the original of this folder
 
     def has_written(self, point: Point) -> bool:
@@ -132,7 +132,7 @@ class Marks:
         with suppress(OSError):
             if native.file_id(os.fsdecode(self.lock)) != native.file_id(self._file.fd):
                 return  # the folder was replaced
-            with open(open_lock_file(self._report_path), "r+b") as file:
+            with open(open_lock_file(self.report_path), "r+b") as file:
                 file.write(report.encode())
 
     def change_identity(self) -> None:

@@ -67,6 +67,8 @@ class Sender:
         self.show: Callable[[str], None] = lambda progress: None
         self.forces = False
         """Whether to take the backup over from a related store."""
+        self.gives_up: int | None = None
+        """The backup's newest revision, if the operator accepts that a takeover leaves commits behind."""
         self.follows = False
         self.points = points
         self.is_outdated = False
@@ -121,6 +123,7 @@ class Sender:
             raise
         self._failing_since = 0
         self.forces = False
+        self.gives_up = None
         return is_new
 
     def _attempts(self) -> bool:
@@ -162,7 +165,13 @@ class Sender:
         if self._next:
             return
         self.device = self.points.far.prepare(self.device)
-        numbers = _numbers(self.points, 0 if self._own.report is None else self._own.report.point)
+        sent = 0 if self._own.report is None else self._own.report.point
+        numbers = _numbers(self.points, sent)
+        if sent and not numbers and self.device is None:  # in S3, because ``prepare`` has checked a folder
+            raise Away(
+                f"the backup at {self.points.url} is missing; check the bucket and the endpoint, "
+                f"or stop the backup and delete {self._own.report_path} to start a new one"
+            )
         last = self._last_readable(numbers)
         if self._has_written and last is not None and last.run != self._run and last.number >= self._last_number:
             self._own.change_identity()
@@ -272,7 +281,8 @@ class Sender:
     def _check_reach(self, reach: int) -> None:
         last = self._last
         if last is not None and last.run != self._run:
-            admit(self.points.url, last, self._own, self._store, reach, self._origin, forces=self.forces)
+            url = self.points.url
+            admit(url, last, self._own, self._store, reach, self._origin, forces=self.forces, gives_up=self.gives_up)
 
     def _admit(self, reach: int) -> None:
         if self._is_admitted:

@@ -24,6 +24,7 @@ MISUSES = [
     ("backup data FAR --as-of 1", "destination must be a folder"),
     ("backup data FAR --keep soon", "--keep must be a duration"),
     ("backup data FAR --interval 5s", "--interval requires --follow"),
+    ("backup data FAR --give-up 1", "--give-up requires --take-over"),
     ("backup data FAR --follow --interval 0s", "--interval must be a duration greater than 0"),
     ("verify FAR --max-age soon", "--max-age must be a duration"),
     ("verify data --max-age 1h", "--max-age requires a backup URL"),
@@ -181,6 +182,26 @@ def test_a_server_starts_and_watches_its_follower(backup, tmp_path):
     shutil.rmtree(server.data)
     backup.restore(server.data)
     assert rows(server.data) == [(1,), (2,), (3,), (4,)]
+
+
+@pytest.mark.long
+def test_a_server_starts_without_its_backup_disk_and_waits_for_it(tmp_path):
+    disk = tmp_path / "disk"
+    server = Server(tmp_path, arguments=("--backup-to", f"file://{disk}/kvql")).start()
+    try:
+        wait_until(lambda: any(report.point for report in backup_reports.read_all(server.data)))
+        assert server.stop() == 0
+        disk.rename(tmp_path / "unmounted")
+        disk.mkdir()
+        with server.start().connect("main") as con:
+            con.execute("CREATE TABLE t (id int PRIMARY KEY)")
+            wait_until(lambda: os.listdir(disk) or "is missing; mount its disk" in run("status", server.data).output)
+            assert os.listdir(disk) == [] and figures(con)["backup_failed"]
+            (tmp_path / "unmounted").rename(disk)
+            current = {"backup_lag_seconds": 0, "backup_revision": con.last_revision, "backup_failed": 0}
+            wait_until(lambda: figures(con) == current)
+    finally:
+        server.stop()
 
 
 @pytest.mark.guarantee("backup-protection")

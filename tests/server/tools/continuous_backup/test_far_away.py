@@ -14,8 +14,15 @@ from datetime import UTC, datetime
 import pytest
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.system import backup_options, certs
-from kvql_server.tools.continuous_backup import far_end, in_folder, sending, storage_interface
-from kvql_server.tools.continuous_backup.points import Points, point_name
+from kvql_server.tools.continuous_backup import (
+    diverged_timelines,
+    far_end,
+    following,
+    in_folder,
+    sending,
+    storage_interface,
+)
+from kvql_server.tools.continuous_backup.points import Points, Replaced, point_name
 from kvql_server.tools.status import read_manifest
 
 from tests import clocks
@@ -107,9 +114,21 @@ def test_providers_differ_in_checksums_and_conditional_writes(s3, con, data):
     for s3.before in (with_object_lock, without(CHECKSUM)):
         succeeds("backup", data, s3.url, "--no-encryption")
         s3.objects.clear()
+        next(data.glob("backup-*.json")).unlink()
     s3.before = without("If-None-Match")
     done = run("backup", data, s3.url, "--no-encryption")
     assert done.exit_code == 15 and "supports conditional writes (If-None-Match)" in done.output
+
+
+def test_an_emptied_prefix_gets_a_new_backup_only_on_request(s3, con, data):
+    backup = ("backup", data, s3.url, "--no-encryption")
+    succeeds(*backup)
+    s3.objects.clear()
+    (report,) = data.glob("backup-*.json")
+    done = run(*backup)
+    assert done.exit_code == 15 and f"delete {report} to start" in done.output and not s3.objects
+    report.unlink()
+    succeeds(*backup)
 
 
 def test_the_newest_point_is_found_without_listing_all(backup, monkeypatch):
@@ -234,12 +253,19 @@ def test_a_wrong_bucket_or_endpoint_is_not_retried_for_minutes(code, message, s3
     assert done.exit_code == 15 and message in done.output and "retrying" not in done.output
 
 
-def test_a_404_does_not_hide_the_original_store_that_came_back(s3, con, data, tmp_path):
+def test_a_404_does_not_hide_the_original_store_that_came_back(s3, con, data, tmp_path, monkeypatch):
     succeeds("backup", data, s3.url, "--no-encryption")
     succeeds("restore", s3.url, tmp_path / "second")
-    succeeds("backup", tmp_path / "second", s3.url, "--no-encryption")
+    options = backup_options.for_reading(s3.url, None)
+    shared = Points.at(options).point(1)
+    entry = Replaced(shared.store, shared.number, shared.revision, shared.until)
+    with monkeypatch.context() as patch:  # only releases up to 0.10 wrote side lines
+        patch.setattr(diverged_timelines, "replaced_after", lambda last, now, forces: (entry,))
+        succeeds("backup", tmp_path / "second", s3.url, "--no-encryption", "--take-over")
     con.execute("DELETE FROM t")
-    succeeds("backup", data, s3.url, "--no-encryption")
+    next(data.glob("backup-*.json")).unlink()
+    with following.writer(str(data), options, Points.at(options).side_line(entry)) as writer:
+        writer.send()
     store = read_manifest(OsReader(), str(data)).store
     s3.before = failing(1, (404, "NoSuchBucket"), lambda request: "line-" in request.path)
     assert run("restore", s3.url, tmp_path / "back", "--store", store).exit_code == 15

@@ -1,5 +1,6 @@
 """Only ``--take-over`` lets a restored or copied store write to the backup of its original."""
 
+import json
 import os
 import shutil
 import signal
@@ -91,6 +92,50 @@ def test_an_unchanged_copy_takes_over_for_good(con, data, backup, tmp_path):
     assert run("backup", data, backup.url).exit_code == 1
 
 
+@pytest.mark.guarantee("backup-protection")
+@pytest.mark.parametrize("own_commits", [0, 5])
+@pytest.mark.parametrize("kind", ["restored", "restored to an earlier revision", "copied"])
+def test_a_store_that_lacks_commits_must_give_them_up(con, data, backup, tmp_path, kind, own_commits):
+    cut(data, 190)
+    shared = backup.send(data).revision
+    stale = tmp_path / "stale"
+    if kind == "copied":
+        shutil.copytree(data, stale)
+    else:
+        shared = backup.restore(stale, None if kind == "restored" else shared - 1).revision
+    for n in range(own_commits):
+        cut(stale, 100 - n)
+    cut(data, 150)
+    newest = backup.send(data).revision
+    before = backup.objects()
+    for flags in ([], ["--follow"], ["--give-up", newest - 1], ["--give-up", newest + 1]):
+        done = run("backup", stale, backup.url, "--take-over", *flags)
+        assert done.exit_code == 1, done.output
+        for part in (f"at revision {shared})", f"revision {newest} of", "kvql-server restore", f"--give-up {newest}"):
+            assert part in done.output
+    assert backup.objects() == before
+    succeeds("backup", stale, backup.url, "--take-over", "--give-up", newest)
+    assert restored_count(backup) == len(rows(stale))
+
+
+def test_a_point_in_time_recovery_needs_only_take_over(con, data, backup, tmp_path):
+    earlier = backup.send(data).revision
+    cut(data, 150)
+    backup.send(data)
+    succeeds("restore", backup.url, tmp_path / "earlier", "--as-of", earlier)
+    succeeds("backup", tmp_path / "earlier", backup.url, "--take-over")
+    assert restored_count(backup) == 200
+
+
+def test_a_mistaken_takeover_is_reversed_as_the_manual_says(second, data, backup, tmp_path):
+    cut(data, 150)
+    succeeds("backup", second, backup.url, "--take-over", "--give-up", backup.send(data).revision)
+    old_store = json.loads((second / "restored.json").read_text())["newest_store"]
+    succeeds("restore", backup.url, tmp_path / "right", "--store", old_store)
+    succeeds("backup", tmp_path / "right", backup.url, "--take-over", "--give-up", backup.send(second).revision)
+    assert restored_count(backup) == 150
+
+
 def test_an_unreachable_or_empty_destination_is_no_refusal(con, data, backup, tmp_path):
     (tmp_path / "file").touch()
     for destination in (backup, Backup(tmp_path / "file" / "far")):
@@ -106,6 +151,7 @@ def test_the_side_line_of_an_earlier_release_can_be_restored(second, data, backu
         succeeds("backup", second, backup.url, "--take-over")
     taken = backup.send(second)
     cut(data, 150)
+    backup.points.side_line(entry).far.prepare(None)
     with following.writer(str(data), backup.options, backup.points.side_line(entry)) as writer:
         writer.send()
     for command in (("verify", backup.url), ("restore", backup.url, tmp_path / "none")):
@@ -130,7 +176,8 @@ def test_a_store_can_take_its_backup_back(second, data, backup):
     taken = backup.send(second)
     cut(data, 100)
     assert run("backup", data, backup.url).exit_code == 1
-    succeeds("backup", data, backup.url, "--take-over")
+    assert run("backup", data, backup.url, "--take-over").exit_code == 1
+    succeeds("backup", data, backup.url, "--take-over", "--give-up", taken.revision)
     assert restored_count(backup) == 100
     assert restored_count(backup, time=before) == 200
     assert restored_count(backup, store=taken.store) == 10

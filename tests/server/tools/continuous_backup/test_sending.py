@@ -115,11 +115,26 @@ def test_a_folder_that_is_gone_is_not_created_again(con, data, backup, tmp_path)
         shutil.rmtree(backup.folder)
         backup.folder.mkdir()
         con.execute("DELETE FROM t WHERE id = 2")
-        with pytest.raises(Away):
-            writer.send()
+        for _ in range(3):
+            with pytest.raises(Away):
+                writer.send()
+        (backup.folder / "points").mkdir()
         assert writer.send().number == 1
     backup.restore(tmp_path / "back")
     assert rows(tmp_path / "back") == rows(data)
+
+
+@pytest.mark.parametrize("place", ["disk/kvql", "disk"])
+def test_a_later_run_does_not_create_a_missing_backup_again(con, data, tmp_path, place):
+    url = f"file://{tmp_path / place}"
+    assert run("backup", data, url).exit_code == 0
+    (tmp_path / "disk").rename(tmp_path / "unmounted")
+    (tmp_path / "disk").mkdir()
+    done = run("backup", data, url)
+    assert done.exit_code == 15 and f"create the folder {tmp_path / place}/points to start" in done.output
+    assert os.listdir(tmp_path / "disk") == []
+    (tmp_path / place / "points").mkdir(parents=True)
+    assert run("backup", data, url).exit_code == 0
 
 
 @pytest.mark.guarantee("backups")
@@ -256,13 +271,13 @@ def test_an_outdated_copy_needs_take_over(con, data, backup, tmp_path, kind):
     copy = tmp_path / "copy"
     backup.restore(copy) if kind == "restored" else shutil.copytree(data, copy)
     con.execute("DELETE FROM t WHERE id = 1")
-    backup.send(data)
+    newest = backup.send(data)
     with connect(copy) as other:
         for n in range(3 * (kind == "copied and ahead")):
             other.execute("DELETE FROM t WHERE id = ?", [n + 10])
     done = run("backup", copy, backup.url)
     assert done.exit_code == 1 and "--take-over" in done.output
-    assert run("backup", copy, backup.url, "--take-over").exit_code == 0
+    assert run("backup", copy, backup.url, "--take-over", "--give-up", newest.revision).exit_code == 0
     assert run("backup", data, backup.url).exit_code == 1
     backup.restore(tmp_path / "back")
     assert rows(tmp_path / "back") == rows(copy)
@@ -285,7 +300,8 @@ def test_a_snapshot_of_the_disk_stays_refused_when_it_is_ahead(con, data, backup
                 backup.send(data)
             clone.execute("DELETE FROM t WHERE id = ?", [n + 10])
         assert clone.last_revision > newest.revision
-    assert run("backup", data, backup.url, "--take-over").exit_code == 0
+    assert run("backup", data, backup.url, "--take-over").exit_code == 1
+    assert run("backup", data, backup.url, "--take-over", "--give-up", newest.revision).exit_code == 0
     assert backup.send(data).number == newest.number + 1
 
 
