@@ -83,9 +83,13 @@ export class Listing {
     return `SELECT ${this.columns} ${this.#from}${by ? `\nORDER BY ${order.join(", ")}` : ""}`;
   }
 
-  get text() {
+  #withoutValues() {
     const key = this.key === "key" ? this.key : `${this.key} AS ${quoted(this.key)}`;
-    const shown = this.hidesValues ? this.with({ columns: `${key}, ${literal(HIDDEN)} AS value` }) : this;
+    return this.with({ columns: `${key}, ${literal(HIDDEN)} AS value` });
+  }
+
+  get text() {
+    const shown = this.hidesValues ? this.#withoutValues() : this;
     return `${shown.wholeText} LIMIT ${PAGE}${this.page ? ` OFFSET ${this.page * PAGE}` : ""};`;
   }
 }
