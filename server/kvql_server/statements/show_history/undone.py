@@ -14,7 +14,8 @@ has merged, so the newest record that mentions a commit has the answer.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Callable, Collection, Iterator
+from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from kvql import errors
@@ -160,6 +161,16 @@ class Requests:
     def add_own(self, commits: Collection[int], choice: Choice) -> None:
         """Add the request of the running undo."""
         self.standing = self._standing(self.uncommitted, dict.fromkeys(commits, Request(self.own, choice)))
+
+    @contextmanager
+    def ignoring(self, commits: Collection[int]) -> Iterator[None]:
+        """Within a block, treat some commits as if nobody had asked to undo them."""
+        standing = self.standing
+        self.standing = {revision: request for revision, request in standing.items() if revision not in commits}
+        try:
+            yield
+        finally:
+            self.standing = standing
 
     def standing_at(self, revision: int) -> dict[int, Request]:
         """Return the requests that stood after a revision."""

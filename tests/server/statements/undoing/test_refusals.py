@@ -45,6 +45,33 @@ def test_a_condition_on_a_key_never_reverts_other_keys(con, condition):
     assert pairs(con) == FLAGS | {"cart": 1}
 
 
+def test_the_refusal_names_everything_that_force_would_undo(con):
+    con.execute("UPDATE main SET value = 0 WHERE key <> 'theme'")
+    with pytest.raises(kvql.Error) as refusal:
+        con.execute("RESTORE REVISION WHERE key = 'cart'")
+    assert "revision 1 also changed 2 other keys; revision 3 also changed 1 other key" in refusal.value.message
+    assert "to undo all of revisions 1, 2, 3, run" in refusal.value.hint
+
+
+@pytest.mark.parametrize("key", ["cart", "basket"])
+def test_either_key_names_a_renamed_pair(con, key):
+    rename = con.execute("RENAME KEY cart TO basket").revision
+    con.execute(f"RESTORE REVISION {rename} WHERE key = '{key}'")
+    assert pairs(con) == FLAGS
+
+
+@pytest.mark.parametrize(
+    ("write", "expected"), [("UPDATE theme 7", FLAGS | {"theme": 7}), ("PUT cart 7", FLAGS | {"cart": 7})]
+)
+def test_a_rename_does_not_hide_other_changes(con, write, expected):
+    with con.transaction():
+        con.execute("RENAME KEY cart TO basket")
+        con.execute(write)
+    only_pair, _ = offers(con, f"RESTORE REVISION {con.last_revision} WHERE key = 'basket'", Reason.OTHER_KEYS)
+    con.execute(only_pair)
+    assert pairs(con) == expected
+
+
 def test_the_hint_covers_a_range_and_many_keys(con):
     con.execute("INSERT INTO main SELECT 'n' || i, i FROM generate_series(1, 30) AS i")
     expected = {key: 0 if key in FLAGS else value for key, value in pairs(con).items()}

@@ -5,9 +5,10 @@ from itertools import permutations
 
 import pytest
 
+from kvql.errors import Reason
 from tests.repetitions import enough
 from tests.server.statements.undoing import against_oracle
-from tests.server.statements.undoing.twins import Store
+from tests.server.statements.undoing.twins import Store, findings_of
 
 SETUP = """CREATE TABLE customers (id int PRIMARY KEY, balance int);
     CREATE TABLE orders (id int PRIMARY KEY, customer int REFERENCES customers);
@@ -38,6 +39,35 @@ def test_a_child_comes_back_in_any_order(store, order):
         store(f"{undos[at]} {MERGE}")
     assert store.state() == before
     assert len(store("SHOW HISTORY WHERE undone()")) == 3
+
+
+@pytest.mark.parametrize("clause", ["", MERGE])
+@pytest.mark.parametrize(
+    "mistakes",
+    [
+        ["INSERT INTO customers VALUES (5, 0)", "INSERT INTO orders VALUES (5, 5)"],
+        ["DELETE FROM orders", "DELETE FROM customers"],
+    ],
+)
+def test_a_redo_takes_back_the_rows_that_its_undo_has_retried(store, mistakes, clause):
+    before = store.state()
+    blocked, blocking = map(store.happen, mistakes)
+    damaged = store.state()
+    store(f"{blocked} {MERGE}")
+    redo = store.happen(blocking)
+    assert store.state() == before
+    again = store.happen(f"{redo} {clause}")
+    assert store.state() == damaged
+    store(f"{again} {clause}")
+    assert store.state() == before
+
+
+def test_a_repeated_merge_says_that_nothing_is_left(store):
+    undo, _ = map(store.happen, ["UPDATE k (value - 30)", "UPDATE k (value + 5)"])
+    store(f"{undo} {MERGE}")
+    notices = findings_of(store.first.result(f"{undo} {MERGE}"))
+    assert [notice.reason for notice in notices] == [Reason.ALREADY_UNDONE]
+    assert store("SELECT value FROM main") == [(105,)]
 
 
 def test_an_expiry_that_passes_between_the_steps(store):

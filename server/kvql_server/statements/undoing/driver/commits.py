@@ -418,7 +418,8 @@ class Commits:
         """Return whether an undo that the statement doesn't simply revert may have had to do with a table."""
         standing = self.requests.standing
         return any(
-            (storage in record.storages or not record.is_repeatable) and standing.get(undo) != self.request
+            (storage in record.storages or not record.is_repeatable)
+            and (standing.get(undo) != self.request or (self.revisited and record.reopened))
             for undo, record in self.requests.undos.items()
         )
 

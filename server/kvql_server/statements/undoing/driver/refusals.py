@@ -20,35 +20,46 @@ from kvql_server.sql.expressions.text import text
 from kvql_server.sql.expressions.trees import Node, terms_of, walk
 from kvql_server.statements.show_history.named_keys import NamedKeys
 from kvql_server.statements.undoing.driver import advice
+from kvql_server.statements.undoing.driver.renamed_keys import RenamedKeys
 from kvql_server.statements.undoing.driver.report import Tally
 
 _Command = pb.RestoreRevisionCommand
 _NAMED_MAX: Final = 10
 
 
-def other_keys(command: _Command, named: NamedKeys, chosen: Collection[int]) -> Error | None:
-    """Return an error if the commits have changed more than the keys that the condition names."""
-    revisions = sorted([one for one in {*named.other_keys, *named.other_definitions} if one in chosen])
+def other_keys(command: _Command, named: NamedKeys, renamed: RenamedKeys, chosen: Collection[int]) -> Error | None:
+    """Return an error if the commits have changed more than the pairs that the condition names."""
+    others = {one: f"the definition of {listed(names[:_NAMED_MAX])}" for one, names in named.other_definitions.items()}
+    for revision, count in named.other_keys.items():
+        if rest := count - len(renamed.get(revision, ())):
+            others[revision] = " and ".join(filter(None, [counted(rest, "other key"), others.get(revision)]))
+    revisions = sorted([one for one in others if one in chosen])
     if not revisions:
         return None
-    newest = revisions[-1]
-    if newest in named.other_keys:
-        others = counted(named.other_keys[newest], "other key")
-    else:
-        others = f"the definition of {listed(named.other_definitions[newest][:_NAMED_MAX])}"
-    message = (
-        f"the condition names keys, but an undo reverts whole commits, and revision {newest} also changed {others}"
-    )
+    details = [f"revision {one} also changed {others[one]}" for one in revisions[-_NAMED_MAX:]]
+    if older := revisions[:-_NAMED_MAX]:
+        details.append(f"the same goes for {counted(len(older), 'older commit')}")
+    message = f"the condition names keys, but an undo reverts whole commits: {'; '.join(details)}"
     terms = terms_of(tree_of(command.where))
     # a condition on keys alone matches their whole history, of which the user wants to take back the last change
     has_no_start = command.whole_history and all(_columns(term) <= {"key"} for term in terms)
     first = max(chosen) if has_no_start else min(chosen)
+    by_table = {table: set(keys) for table, keys in named.by_table.items()}
+    for table, key in [place for revision, places in renamed.items() if revision >= first for place in places]:
+        by_table[table].add(key)  # or the pair would end up under both keys
     restores = [
-        f"RESTORE FROM {sql_table(table)} WHERE {_key_condition(terms, keys)} AS OF REVISION {first - 1}"
-        for table, keys in sorted(named.by_table.items())
+        f"RESTORE FROM {sql_table(table)} WHERE {_key_condition(terms, keys, keys - named.by_table[table])} "
+        f"AS OF REVISION {first - 1}"
+        for table, keys in sorted(by_table.items())
     ]
-    purposes = f"return only those keys to their state before revision {first}", "undo the whole commits"
+    purposes = f"return only those keys to their state before revision {first}", f"undo all of {_title(chosen)}"
     return _refusal(command, Reason.OTHER_KEYS, message, "; ".join(restores), purposes)
+
+
+def _title(revisions: Collection[int]) -> str:
+    if len(revisions) > _NAMED_MAX:
+        return f"the {counted(len(revisions), 'matching commit')} from revision {min(revisions)} to {max(revisions)}"
+    return f"{'revision' if len(revisions) == 1 else 'revisions'} {listed([str(one) for one in sorted(revisions)])}"
 
 
 def _columns(term: Node) -> set[str]:
@@ -57,10 +68,10 @@ def _columns(term: Node) -> set[str]:
     return names or {""}
 
 
-def _key_condition(terms: list[Node], keys: set[str]) -> str:
-    """Return a condition on the rows of a table that selects the named keys."""
+def _key_condition(terms: list[Node], keys: set[str], unnamed: set[str]) -> str:
+    """Return a condition on the rows of a table that selects some keys. The terms match all but the ``unnamed``."""
     about_keys = [term for term in terms if "key" in _columns(term)]
-    if len(keys) > _NAMED_MAX and all(_columns(term) == {"key"} for term in about_keys):
+    if len(keys) > _NAMED_MAX and not unnamed and all(_columns(term) == {"key"} for term in about_keys):
         return " AND ".join([f"({text(term, most=sys.maxsize)})" for term in about_keys])
     spelled = ", ".join(map(quote, sorted(keys)))
     return f"key = {spelled}" if len(keys) == 1 else f"key IN ({spelled})"

@@ -29,6 +29,8 @@ class Earlier(NamedTuple):
     """The requested commits on related tables that aren't completely undone."""
     complete: set[int]
     """The other requested commits on related tables."""
+    unsettled: set[int]
+    """The revisited commits that are still requested, and that an undo had to skip before. They may be left again."""
 
 
 def storages_of(parts: Iterable[Commits], needs: Iterable[Need]) -> set[str]:
@@ -44,7 +46,7 @@ def storages_of(parts: Iterable[Commits], needs: Iterable[Need]) -> set[str]:
 
 async def find(commits: Commits, own: set[int], storages: set[str]) -> Earlier:
     requests = commits.requests
-    earlier = Earlier(set(), set(), set())
+    earlier = Earlier(set(), set(), set(), set())
     if not any(undo not in own for undo in requests.undos):
         return earlier
     now = commits.catalogs.now.named
@@ -76,6 +78,8 @@ async def find(commits: Commits, own: set[int], storages: set[str]) -> Earlier:
         # A constraint must come back together with its rows, but revisited commits are merged in a later part.
         if not (undos <= reached and undo in commits.definers and definitions.changed_by(commits)):
             earlier.revisited.update(reached - requests.undos.keys() - own)
+    skipped = {one for undo in undos for revisions in requests.undos[undo].skipped.values() for one in revisions}
+    earlier.unsettled.update(skipped & earlier.revisited & requests.standing.keys())
     return earlier
 
 

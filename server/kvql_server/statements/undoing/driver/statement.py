@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.changes import Changes, summed
+from kvql.errors import Reason
 from kvql.language.names import listed
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
@@ -23,7 +24,7 @@ from kvql_server.statements.returned_pairs import ExpiryChanges
 from kvql_server.statements.show_history.undone import Request, Requests
 from kvql_server.statements.undoing.catalog import catalogs
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Id
-from kvql_server.statements.undoing.driver import partial_calls, refusals, related, rights
+from kvql_server.statements.undoing.driver import partial_calls, refusals, related, renamed_keys, rights
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.phase_runner import PartUndo
 from kvql_server.statements.undoing.driver.report import COLUMNS, Report, Withdrawn
@@ -206,6 +207,11 @@ class Undo:
         storages = related.storages_of(own.parts, own.needs)
         merged, report = await self._merge_with_earlier_requests(own, storages, mark)
         self._check_result(report)
+        if self._is_repetition and not (report.pairs or self._installed):
+            # the findings of this merge take the earlier undo for a later write
+            report = Report(commits, Withdrawn())
+            notice = Notice(f"{commits.title} is already undone", "SHOW HISTORY WHERE undone()")
+            report.notices.append(notice.about(reason=Reason.ALREADY_UNDONE))
         await self._keep_indexes()
         if not is_dry:
             await self._record(own, merged, storages, report, mark)
@@ -221,9 +227,10 @@ class Undo:
         if not (earlier.revisited or earlier.left or earlier.complete):
             return own, await self._run_parts(own)
         merged = await self._with_earlier(own, earlier.revisited, is_needed=True) or own
-        if earlier.left:
+        if earlier.left or earlier.unsettled:
             if not commits.skips:  # only the conflicts of the statement's own commits can fail it
-                self._check_result(await self._run_parts(merged))
+                with commits.requests.ignoring(earlier.unsettled):
+                    self._check_result(await self._run_parts(merged))
                 await own.newest.take_back(mark, has_older=True)
             has_definitions = any(SYSTEM_NAMESPACE in commits.requests.left[one] for one in earlier.left)
             wanted = earlier.revisited | earlier.left
@@ -278,7 +285,8 @@ class Undo:
             return
         statements = [one for part in own.parts for one in part.traces.statements()]
         if (named := self._selection.named_keys) is not None:
-            if error := refusals.other_keys(command, named, self._selection.chosen):
+            renamed = await renamed_keys.find(own.newest.commits, named)
+            if error := refusals.other_keys(command, named, renamed, self._selection.chosen):
                 raise error
         elif calls := await partial_calls.find(own.newest.commits, statements):
             raise refusals.partial_calls(command, self.commits.title, calls, len(self._selection.chosen) or 1)

@@ -463,7 +463,8 @@ class Copies:
             await self._work.turn()
             lists = [holders.get(value, ()) for value in arrival.item.keys | arrival.item.values]
             for number in {number for numbers in lists if len(numbers) <= common for number in numbers}:
-                if not (likeness := _likeness(lost[number], arrival.item)):
+                likeness = _likeness(lost[number], arrival.item)
+                if not likeness or self._is_unrelated(lost[number], arrival.item):
                     continue
                 most, arrivals = best.get((number, arrival.item.table), (0, []))
                 if likeness > most:
@@ -478,6 +479,11 @@ class Copies:
         matched = {number for number, _ in best}
         rest = [item for number, item in enumerate(lost) if number not in matched and item.values]
         return [item for item in rest if all(len(holders[value]) > common for value in item.values)]
+
+    def _is_unrelated(self, lost: Item, arrival: Item) -> bool:
+        """Return whether an undo has restored the arrival, while the loss belongs to an earlier request."""
+        requests = self._commits.requests
+        return arrival.until in requests.undos and not self._report.is_own(requests.standing.get(lost.since + 1))
 
     async def _keep(self, arrival: _Arrival) -> None:
         await self._work.turn()
