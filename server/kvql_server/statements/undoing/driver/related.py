@@ -17,7 +17,6 @@ from typing import NamedTuple
 
 from kvql_server.sql.history.undo_records import UndoRecord
 from kvql_server.statements.show_history.undone import Requests
-from kvql_server.statements.undoing.catalog import definitions
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.rights import Need
 
@@ -73,10 +72,11 @@ async def find(commits: Commits, own: set[int], storages: set[str]) -> Earlier:
             earlier.left.add(revision)
         elif requests.undos[request.undo].is_repeatable:
             earlier.complete.add(revision)
+    before, after, _ = commits.catalogs
     for undo in own & requests.undos.keys() if undos else ():
         reached = requests.reached_by(undo)
-        # A constraint must come back together with its rows, but revisited commits are merged in a later part.
-        if not (undos <= reached and undo in commits.definers and definitions.changed_by(commits)):
+        # A constraint or a USING must go back together with its rows, but revisited commits are merged in a later part.
+        if not (undos <= reached and undo in commits.definers and before.live != after.live):
             earlier.revisited.update(reached - requests.undos.keys() - own)
     skipped = {one for undo in undos for revisions in requests.undos[undo].skipped.values() for one in revisions}
     earlier.unsettled.update(skipped & earlier.revisited & requests.standing.keys())
