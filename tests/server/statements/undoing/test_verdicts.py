@@ -72,7 +72,7 @@ def test_items_are_matched_by_a_field(states, merged, warning):
         ),
         ("PUSH k a, b", "DELETE k", "PUSH k c; POP k", ["a", "b"], DOUBT),
         ("PUSH k a, b", "DELETE k", "PUSH k c; DELETE k", [], LATER_KEPT),
-        ("PUSH k a, b", "DELETE k", "RESTORE REVISION 2; POP k", ["b"], f"{LATER_KEPT} {DOUBT}"),
+        ("PUSH k a, b", "DELETE k", "RESTORE REVISION 2; POP k", ["b"], ""),  # the POP found the repaired list
         ("PUSH k a, b", "POP k", "DELETE k; RESTORE REVISION 3", ["a", "b"], ""),
         (FIELD, "EXPIRE k 1ms", 'PUT k {"b": 2}', ["1", "2"], DOUBT),
         (SCORE, ADD.format(-30), ADD.format(5), ["105"], ""),

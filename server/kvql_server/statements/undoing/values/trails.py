@@ -29,6 +29,9 @@ from kvql_server.statements.undoing.driver.commits import Commits
 
 _LOOK_UPS_MAX: Final = 64
 """After so many single trails, a scan reads the others, because each look-up goes through all recent changes."""
+_LOOK_UPS_MIN: Final = 8
+_ROWS_PER_LOOK_UP: Final = 100
+"""Looking up one change costs about as much as scanning so many rows."""
 _LONG_TRAIL: Final = 64
 """From so many states on, a trail is charged to the user's memory."""
 EXPIRY: Final = "key.expires_at"
@@ -357,7 +360,9 @@ class Trails:
         staying = commits.staying.get(self.storage, ())
         sizes = commits.sizes.get(self.storage)
         revisions = commits.chosen or range(commits.before + 1, commits.last + 1)
-        if sizes is not None and sum(sizes.values()) <= _LOOK_UPS_MAX:  # a scan would read the whole table
+        rows, _ = commits.call.engine.size(self.storage)
+        look_ups = min(_LOOK_UPS_MIN + rows // _ROWS_PER_LOOK_UP, _LOOK_UPS_MAX)
+        if sizes is not None and sum(sizes.values()) <= look_ups:  # a scan would read the whole table
             keys: set[str] = set()
             for revision in sizes:
                 async for changes in commits.transaction.snapshot.changes(self.storage, revision - 1, revision):
