@@ -353,6 +353,7 @@ class AsyncConnection:
         """Raise 25001 if the open block belongs to another task or thread."""
         block = self._exclusive_block
         if block and block.connection and block not in BLOCKS.get() and self.transaction_state != "none":
+            self._check_open()  # in a forked child, the fork is the real cause
             raise errors.error(
                 errors.ACTIVE_TRANSACTION,
                 "this connection is inside a transaction() block of another task or thread",
