@@ -70,6 +70,13 @@ def test_a_repeated_merge_says_that_nothing_is_left(store):
     assert store("SELECT value FROM main") == [(105,)]
 
 
+def test_an_undo_on_a_pair_that_came_and_went_is_no_conflict(store):
+    undo = store.happen("DELETE k")
+    store("PUT k 1")
+    store(store.happen("UPDATE k 2"))
+    assert store(f"DELETE k; {undo}; SELECT value FROM main") == [(100,)]
+
+
 def test_an_expiry_that_passes_between_the_steps(store):
     undos = list(map(store.happen, ["EXPIRE k 5s", "PERSIST k"]))
     store.clock.advance(10)

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from itertools import groupby
+from itertools import groupby, pairwise
 from typing import Final, NamedTuple, TypeAlias
 
 from kvql.v1 import kvql_pb2 as pb
@@ -125,10 +125,12 @@ class Planner:
         if not (steps := [step for step in steps if 0 < first <= step.revision]):
             return None
         is_written = steps[-1].revision == self._requests.uncommitted and steps[-1].revision not in rewound
+        settled = set[int]() if places or head is not None else self._settled(steps)
+        rewound -= settled
         reverted = {}
         for step in steps:
             request = standing.get(step.revision)
-            if request is None or step.revision in rewound:
+            if request is None or step.revision in rewound or step.revision in settled:
                 continue
             if not self._is_due(step, request, is_written=is_written, has_undos=bool(undos)):
                 continue
@@ -140,6 +142,29 @@ class Planner:
                 revision = step.revision
                 reverted[revision] = Episode(step.before, step.after, since, revision, step.time, fields, request)
         return Plan(steps, reverted, rewound, max(barrier, self._altered), places or {})
+
+    def _settled(self, steps: list[Step]) -> set[int]:
+        """Return the changes between an insertion and a deletion that both stay, if their undos came in between too.
+
+        Merging these again can't change the row, but would divide its trail at a time when its key was in use.
+        """
+        requests = self._requests
+        revisions = {step.revision for step in steps}
+        found: set[int] = set()
+        for start, end in pairwise([at for at, step in enumerate(steps) if step.creates or step.after is None]):
+            first, last = steps[start], steps[end]
+            if first.after is None or last.after is not None or is_head(first.after.value):
+                continue
+            inside = {step.revision for step in steps[start + 1 : end]}
+            undos = inside & requests.undos.keys()
+            if (
+                all(self._commits.stays(one.revision) for one in (first, last))
+                and all(requests.standing[one].undo in undos for one in inside if one in requests.standing)
+                and all(requests.reached_by(undo) & revisions <= inside for undo in undos)
+                and not any(one in requests.left for one in inside)
+            ):
+                found |= inside
+        return found
 
     def _without_restores(self, steps: list[Step]) -> tuple[list[Step], int, int]:
         """Leave out each ``RESTORE … AS OF`` that has gone back past an undo, and the changes that it has removed.
