@@ -8,8 +8,10 @@ import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, Final
 
+from kvql_server.executor.pipeline import Pipeline
 from kvql_server.executor.statement_metrics import Meter
 from kvql_server.system.figures import Figures
 
@@ -66,12 +68,15 @@ def _compared(server: Server, connection: Any) -> list[Figure]:
 
 def _counting(served_us: float) -> list[Figure]:
     """Time the lines that count a statement by themselves: the difference of two runs would be lost in the noise."""
-    meter, result, times = Meter(Figures(), 0), Result(), range(50_000)
-    call: Any = None
+    result = Result()
+    times = range(50_000)
+    unused: Any = None  # the last stage only needs the meter
+    pipeline = Pipeline(unused, unused, unused, Meter(Figures(), 0))
+    call: Any = SimpleNamespace(lane=SimpleNamespace(peer=None))
 
     def count() -> None:
         for _ in times:
-            meter.succeeded("get", time.monotonic(), call, result)
+            pipeline.finish(call, "get", time.monotonic(), result)
 
     with kvql.connect(":memory:", autocommit=True) as connection:
         connection.execute("PUT a 1")
