@@ -84,7 +84,7 @@ def _keeping_type(client: Client, statement: ast.Upsert) -> ast.Upsert:
         what = "a collection" if kind is None else "a JSON object or array" if kind is Type.JSON else kind.name.lower()
         raise errors.error(
             errors.BAD_CAST,
-            f"the new value does not fit the type of key {quote(pair.key.value)}, which is {what}",
+            f"the new value does not fit the type of key {quote(str(pair.key.value))}, which is {what}",
             hint="to change the type, add --json and write the value as JSON, or delete the key first",
         )
     converted: ast.Upsert = changed(statement, pairs=(ast.Pair(pair.key, ast.Literal(new)),))

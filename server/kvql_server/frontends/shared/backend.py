@@ -93,7 +93,7 @@ class Backend:
     async def _with_password(self, user: str, password: str) -> User | None:
         stored = await self.user(user)
         # A wrong password is always checked twice, so that the time doesn't reveal who has two passwords.
-        candidates = [*(stored.by_password() if stored else ()), None, None]
+        candidates: list[User | None] = [*(stored.by_password() if stored else ()), None, None]
         for one in candidates[:2]:
             if await self._verifier.verify(password, None if one is None else one.hash, user):
                 return one

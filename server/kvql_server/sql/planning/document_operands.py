@@ -83,7 +83,11 @@ def seen_types(root: Node) -> set[Type]:
             continue
         visited.add(one)
         if isinstance(one, Slot):
-            waiting += [*one.made_from, *filter(None, [one.expression, one.origin and one.origin.slot])]
+            waiting += one.made_from
+            if one.expression is not None:
+                waiting.append(one.expression)
+            if one.origin is not None and one.origin.slot is not None:
+                waiting.append(one.origin.slot)
             seen = one.origin and one.origin.found.seen
         else:
             waiting += _passed_on(one)

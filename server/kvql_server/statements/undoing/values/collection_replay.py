@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from itertools import pairwise
-from typing import Any, Final
+from typing import Any, Final, TypeGuard
 
 from kvql_server.collections import heads, layout
 from kvql_server.collections.heads import Head
@@ -174,7 +174,7 @@ class CollectionReplay:
         return await collections.merge(key, episodes, now, replayed) if episodes else Merge(False, Findings())
 
 
-def _is_head(entry: Entry | None) -> bool:
+def _is_head(entry: Entry | None) -> TypeGuard[Entry]:
     return entry is not None and is_head(entry.value)
 
 

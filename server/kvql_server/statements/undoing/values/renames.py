@@ -290,7 +290,8 @@ class Renames:
         storage, key = placement.target
         undo = self.tables[storage]
         line = placement.line
-        outcome = placement.outcome or Outcome(plan.base and plan.base.value, plan.base and plan.base.expires_at)
+        base = plan.base
+        outcome = placement.outcome or (Outcome(None) if base is None else Outcome(base.value, base.expires_at))
         facts = ""
         if line.entry is not None and line.place != placement.target and line.place[0] == storage:
             is_kept = is_same_value(line.entry.value, outcome.value)
