@@ -311,14 +311,12 @@ class Pieces:
         if len(data) < HEADER_BYTES or not data.startswith(MAGIC):
             raise Damaged(path, 0, "the file is not a layer")
         _, version, _, *fields = HEADER.unpack_from(data)
-        # the checksum comes first, because a damaged format number would look like that of a newer release
-        if crc32(data[: HEADER.size]) != int.from_bytes(data[HEADER.size :], "little"):
-            raise Damaged(path, 0, "the header's checksum does not match")
-        if version > FORMAT:
+        # without the checksum, a damaged format number would look like that of a newer release
+        if version > FORMAT and crc32(data[: HEADER.size]) == int.from_bytes(data[HEADER.size :], "little"):
             raise base.NewerFormat.of(path, version, FORMAT)
         self.header = Header(*fields)
         if data != self.header.encode():
-            raise Damaged(path, 0, "the header is invalid")
+            raise Damaged(path, 0, "the header's checksum does not match")
 
     def close(self) -> None:
         self.file.close()
