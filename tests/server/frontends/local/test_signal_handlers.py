@@ -240,6 +240,21 @@ def test_signals_at_random_moments_lose_nothing(target, seed, monkeypatch):
         assert sent > 150
 
 
+def test_a_signal_while_its_handler_is_replaced_leaves_no_replacement(con, monkeypatch):
+    replace = signals._set
+    calls = itertools.count()
+
+    def interrupted(number, handler):
+        if number == signal.SIGUSR1 and next(calls) == 0:
+            signal.raise_signal(number)
+        replace(number, handler)
+
+    monkeypatch.setattr(signals, "_set", interrupted)
+    with handling(lambda: con.execute(UPDATE).rowcount) as results, signals.Shield(lambda: None):
+        pass
+    assert results == [300]
+
+
 IMPORTING = """
 import signal, sys, kvql
 store = kvql.open(sys.argv[1])
