@@ -93,11 +93,13 @@ async def test_each_command_needs_the_right_to_its_keys(door: Door) -> None:
         await owner(command)
     filled = [await owner(*words) for words in reads]
     assert filled != empty
-    for grant, seen in ("WRITE ON NAMESPACE main WHERE KEY LIKE 'bob:%'", empty), ("READ ON NAMESPACE main", filled):
-        assert await owner("KVQL", f"GRANT {grant} TO bob") == b"OK"
-        for command, words in examples.items():
-            assert command.kind == "read" or (await guest(*words)).startswith("NOPERM"), words
-        assert [await guest(*words) for words in reads] == seen
+    assert await owner("KVQL", "GRANT WRITE ON NAMESPACE main WHERE KEY LIKE 'bob:%' TO bob") == b"OK"
+    for words in examples.values():
+        assert str(await guest(*words)).startswith("NOPERM"), words
+    assert await owner("KVQL", "GRANT READ ON NAMESPACE main TO bob") == b"OK"
+    for command, words in examples.items():
+        assert command.kind == "read" or (await guest(*words)).startswith("NOPERM"), words
+    assert [await guest(*words) for words in reads] == filled
     assert await guest("SUNIONSTORE bob:copy s1") == 1
     assert (await guest("SMOVE bob:copy s2 a")).startswith("NOPERM")
 
