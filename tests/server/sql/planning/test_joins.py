@@ -68,7 +68,7 @@ def condition(chance: random.Random, names: list[str]) -> str:
         (
             f"{name}.total > {chance.randrange(9)}", f"{name}.city = '{chance.choice(NAMES)}'", f"{name}.user IS NULL",
             f"{name}.key > '{chance.choice(NAMES)}'", f"{name}.total < {other}.total", f"{other}.city = {name}.city",
-            f"{name}.key IN ('x03', 'x07', 'ann', 'bonn')", f"NOT {name}.total = {other}.total",
+            f"{name}.key IN ('x03', 'x07', 'bob', 'bonn')", f"NOT {name}.total = {other}.total",
             f"({name}.total = 3 OR {other}.city IS NULL)", f"{name}.key LIKE 'x1%'", f"{name}.key = 'x05'",
         )
     )  # fmt: skip
