@@ -185,7 +185,9 @@ def answer(connection, text, given):
             cursor = connection.execute(text, given)
             return cursor.columns, repr(cursor.fetchall()) if cursor.description else None
     except kvql.ProgrammingError as error:
-        if not re.search("numeric string|contains the value|which is not equal to|cannot order", error.message):
+        if not re.search(
+            "numeric string|contains the value|which is not equal to|cannot order|cannot be matched", error.message
+        ):
             raise
         return error.sqlstate
 
