@@ -45,7 +45,7 @@ SAFETY_CHECKS = (
 SAFETY_CASE_S = 0.1
 """``make test`` runs such a test unless its cases take more CPU seconds than this, on average."""
 
-SLOW_CASE_S = 1.0
+SLOW_CASE_S = 0.5
 """Cases that take longer than this take turns."""
 TURNS = 3
 TURN_TEST_S = 30.0
