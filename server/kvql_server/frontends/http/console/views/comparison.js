@@ -24,7 +24,9 @@ const keyIn = (column, keys) => `${column} IN (${keys.map(literal).join(", ")})`
 
 /** A path can be a member of a set, so it is left out too. */
 const withoutValues = ([key, event, path, before, after]) =>
-  path === "key.expires_at" ? [key, event, path, before, after] : [key, event, path && "…", hidden(before), hidden(after)];
+  path === "key.expires_at"
+    ? [key, event, path, before, after]
+    : [key, event, path && "…", hidden(before), hidden(after)];
 
 /** Each pair that the `diff` shows as updated must exist at the `revision`. */
 async function changes(namespace, diff, revision, { signal, aside, keys }) {
