@@ -81,7 +81,12 @@ def _keeping_type(client: Client, statement: ast.Upsert) -> ast.Upsert:
     kind = Type.__members__.get(name or "")  # a collection has none of these types
     new = None if kind is None else _converted(pair.value.value, kind)
     if new is None:
-        what = "a collection" if kind is None else "a JSON object or array" if kind is Type.JSON else kind.name.lower()
+        if kind is None:
+            what = "a collection"
+        elif kind is Type.JSON:
+            what = "a JSON object or array"
+        else:
+            what = kind.name.lower()
         raise errors.error(
             errors.BAD_CAST,
             f"the new value does not fit the type of key {quote(str(pair.key.value))}, which is {what}",
