@@ -50,7 +50,7 @@ def test_a_folder_keeps_its_cheapest_test():
     assert quick({"t/a.py::one": 3, "t/b.py::two": 1, "t/b.py::three": 2}) == {"t/b.py::two"}
 
 
-@pytest.mark.parametrize(("mean_s", "cases", "turns"), [(0.9, 5, 1), (1.1, 5, 3), (200, 1, 3), (0.5, 300, 5)])
+@pytest.mark.parametrize(("mean_s", "cases", "turns"), [(0.4, 5, 1), (0.6, 5, 3), (200, 1, 3), (0.5, 300, 5)])
 def test_slow_or_many_cases_take_turns(mean_s, cases, turns):
     assert selection.turns_of(mean_s, cases) == turns
 
