@@ -265,7 +265,8 @@ class Backend:
         is_urgent = gives_up is not None or self._held.is_reading
         try:
             with self._pool._lend(None, beside, is_urgent=is_urgent, gives_up=gives_up) as connection:
-                earlier = connection._client.last_revision
+                last_commit = connection._client._lane.last_commit
+                earlier_count = last_commit.count
                 try:
                     block.cover_task()
                     blocks[block] = connection
@@ -278,8 +279,7 @@ class Backend:
                     finally:
                         if block in blocks:
                             del blocks[block]
-                    last = connection._client.last_revision
-                    committed = 0 if last == earlier else last
+                    committed = 0 if last_commit.count == earlier_count else last_commit.revision
         except Exception as e:
             # a part of the block may have been committed, and an error such as KeyError reveals something, too
             if replica is not None and committed is not None and getattr(e, "sqlstate", "") not in _UNANSWERED:

@@ -226,6 +226,40 @@ def test_a_write_before_the_restore_is_noticed(own: Server, admin: Any, warned: 
         assert (dict(store.items()), store.restores) == ({"a": 1, "b": 2, "c": 3}, 1)
 
 
+@pytest.mark.parametrize("lost_commits", [1, 5])
+def test_a_write_after_a_restore_waits_for_its_replica(
+    own: Server, admin: Any, warned: list[Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost_commits: int
+) -> None:
+    """The restored store uses the revisions again, so the write's revision is not above the connection's last one."""
+    tool("backup", own.data, tmp_path / "backup")
+    real_begin = Following.begin
+    failures: list[errors.Error] = []
+
+    async def begin_after_failures(call: Following) -> None:
+        if failures:
+            await asyncio.sleep(0.2)
+            raise failures.pop()
+        await real_begin(call)
+
+    monkeypatch.setattr(Following, "begin", begin_after_failures)
+    with opened(own, "shop") as store:
+        for number in range(lost_commits):
+            store["lost"] = number
+        restart_with(own, tmp_path / "backup")
+        failures += [errors.error(errors.CONNECTION_LOST, "the connection is not ready") for _ in range(5)]
+        store["c"] = 3
+        assert (dict(store.items()), store.restores) == ({"a": 1, "b": 2, "c": 3}, 1)
+
+
+def test_the_last_revision_follows_a_restore(own: Server, admin: Any, tmp_path: Path) -> None:
+    tool("backup", own.data, tmp_path / "backup")
+    for number in range(5):
+        admin.execute("UPSERT lost ?", [number])
+    restart_with(own, tmp_path / "backup")
+    revision = admin.execute("PUT c 3").revision
+    assert admin.last_revision == revision
+
+
 def test_a_missing_namespace(own: Server, admin: Any) -> None:
     assert outcome(lambda: opened(own, "shop", "user")) == "ProgrammingError 3F000"
     assert outcome(lambda: opened(own, "shpo")) == "ProgrammingError 3F000"
