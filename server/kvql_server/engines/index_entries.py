@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Sequence
+from itertools import filterfalse
 from sys import maxsize
 from typing import Any, Final, Literal, Protocol
 
@@ -31,6 +32,12 @@ transaction cannot use the index, and if it has used it, it cannot commit."""
 ENTRY_BYTES: Final = 60
 """The approximate memory of an entry in bytes, without its characters."""
 _MANY: Final = 16
+_SIFTED_MAX: Final = 100_000
+"""A sieve is ignored for a range with more entries, because other requests would wait too long."""
+_SIEVES_MAX: Final = 1024
+"""The number of ranges whose sifted entries an index remembers."""
+_KEPT_MAX: Final = 16
+"""A range with more sifted entries than this isn't remembered."""
 _SURROGATES: Final = "[\ud7ff-\udfff]"
 
 
@@ -114,6 +121,15 @@ def within(text: str, start: str, end: str | None) -> bool:
     return text >= start and (end is None or text < end)
 
 
+class Sieve(NamedTuple):
+    """Some ranges of a search, in which the caller only needs the entries that don't match a pattern.
+
+    An engine may ignore a sieve, and find all these entries."""
+
+    ranges: tuple[tuple[str, str], ...]
+    needless: re.Pattern[str]
+
+
 class Search(NamedTuple):
     """A search for pairs in an index."""
 
@@ -126,6 +142,7 @@ class Search(NamedTuple):
     """Whether to find all entries, or only the first or last ``limit`` ones. Then there is only one range."""
     needs_keys: bool = True
     """If this is False, the caller only skips the entries, so ``Found.keys`` may be empty."""
+    sieve: Sieve | None = None
 
     @property
     def changed_max(self) -> int:
@@ -165,9 +182,9 @@ class Index:
     """One index of a namespace."""
 
     __slots__ = (
-        "_distinct", "_forgotten", "_last", "_noted", "_recent", "bytes", "complete", "conversion", "definition",
-        "duplicates", "enforced", "entries", "is_kept", "is_stored", "name", "namespace", "pending", "searches", "term",
-        "twice", "unique", "users",
+        "_distinct", "_forgotten", "_last", "_noted", "_recent", "_sifted", "bytes", "complete", "conversion",
+        "definition", "duplicates", "enforced", "entries", "is_kept", "is_stored", "name", "namespace", "pending",
+        "searches", "term", "twice", "unique", "users",
     )  # fmt: skip
 
     def __init__(self, namespace: str, definition: Definition, revision: int) -> None:
@@ -208,6 +225,8 @@ class Index:
         """The last result of ``distinct``, after the ``bytes`` at that time."""
         self._last: tuple[str, Any, str | None] | None = None
         """The key, value and term of the last write. The next write often changes the same row, as in a job queue."""
+        self._sifted: dict[tuple[str, str | None, re.Pattern[str]], tuple[int, list[str]]] = {}
+        """For a range and a pattern: the revision of the last search, and the entries that didn't match."""
 
     def _first_term(self, key: str, value: Any) -> str | None:
         """Fetch the function of the definition, which may be compiled only now."""
@@ -322,6 +341,7 @@ class Index:
         size, self.bytes = self.bytes, ENTRY_BYTES * len(entries) + sum(map(len, entries))
         self.complete, self.is_stored, self.duplicates = True, stored is not None, 0
         self._distinct = 0, ()
+        self._sifted.clear()
         last = ""
         for term in map(term_of, entries) if self.unique and stored is None else ():
             if term == last and not is_null(term):
@@ -399,8 +419,14 @@ class Index:
         entries: list[str] = []
         limit, rest = search.limit, None
         if search.order == "all":
+            sieve = search.sieve if fetched is None else None  # ``fetched`` ends at the limit
             for start, end in search.ranges:
-                entries += source.page(start, end, limit + 1 - len(entries))
+                if sieve is not None and (start, end) in sieve.ranges:
+                    entries += self._sift(start, end, sieve.needless, revision, changed)
+                else:
+                    entries += source.page(start, end, limit + 1 - len(entries))
+                if len(entries) > limit:
+                    return None
         else:
             [(start, end)] = search.ranges
             read = source.page if search.order == "first" else source.page_reverse
@@ -413,6 +439,32 @@ class Index:
         if self.definition.has_several:
             keys = list(dict.fromkeys(keys))
         return Found(keys, earlier and list(map(key_of, earlier)), rest)
+
+    def _sift(
+        self, start: str, end: str | None, needless: re.Pattern[str], revision: int, changed: Sequence[str]
+    ) -> list[str]:
+        """Return the entries of a range that don't match a pattern. ``changed`` are those since ``revision``."""
+
+        def has_only_needless(entries: Sequence[str]) -> bool:
+            return all(needless.match(entry) for entry in entries if within(entry, start, end))
+
+        question = start, end, needless
+        if (known := self._sifted.get(question)) is not None:
+            searched_at, kept = known
+            changed_meanwhile = self.since(searched_at)
+            if changed_meanwhile is not None and has_only_needless(changed_meanwhile):
+                self._sifted[question] = max(searched_at, revision), kept
+                return kept
+        entries = self.entries.page(start, end, _SIFTED_MAX)
+        if len(entries) == _SIFTED_MAX:
+            return entries
+        kept = list(filterfalse(needless.match, entries))
+        # otherwise the entries may have been different at ``revision``
+        if len(kept) <= _KEPT_MAX and has_only_needless(changed):
+            if len(self._sifted) >= _SIEVES_MAX:
+                self._sifted.clear()
+            self._sifted[question] = revision, kept
+        return kept
 
     def distinct(self, known: Callable[[Index], SortedTexts]) -> tuple[float, ...]:
         """Return the figures of ``index_figures`` for the ``known`` entries. They are kept while few entries change."""

@@ -356,12 +356,11 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
         if not has_twins:
             return [Restriction(field.path, op, meanings, written)]
         booleans = [one for value in values for one in type_mismatch_detection.twins_of(value) if _is_flag(one, value)]
-        return [Restriction(field.path, op, meanings, written, doubted=tuple(booleans), spelt=_spelt(values))]
+        return [Restriction(field.path, op, meanings, written, doubted=tuple(booleans), spelt=spellings_of(values))]
     if op in _RANGES and has_twins and has_time(values):
-        low, high = [days_around(one) if has_time([one]) else (one, one) for one in (values[0], values[-1])]
-        return [
-            Restriction(field.path, op, tuple(plain), written, Quoted in kinds, doubted=(str(low[0]), str(high[1])))
-        ]
+        low = days_around(values[0])[0] if has_time(values[:1]) else str(values[0])
+        high = days_around(values[-1])[-1] + "~" if has_time(values[-1:]) else str(values[-1])
+        return [Restriction(field.path, op, tuple(plain), written, Quoted in kinds, doubted=(low, high))]
     if written.then is not None and not has_twins:
         then = next(iter(restricted(written.then, constants)), None)
         return [Restriction(field.path, op, tuple(values), written, then=then)]
@@ -408,7 +407,7 @@ def _is_flag(twin: Any, constant: Any) -> bool:
     return bool in (type(twin), type(constant))
 
 
-def _spelt(constants: Sequence[Any]) -> tuple[tuple[str, str], ...]:
+def spellings_of(constants: Sequence[Any]) -> tuple[tuple[str, str], ...]:
     """Return the ranges for ``Restriction.spelt``."""
     ranges: list[tuple[str, str]] = []
     for constant in constants:
@@ -417,11 +416,8 @@ def _spelt(constants: Sequence[Any]) -> tuple[tuple[str, str], ...]:
                 longer = with_zero(spelling)
                 ranges += [(spelling, spelling), (longer, longer + "0" * LENGTH_MAX)]
         elif has_time([constant]):
-            first, last = days_around(constant)
-            day = type_mismatch_detection.time_of(constant)
-            assert day is not None
+            first, middle, last = days_around(constant)
             # On the day before and the day after, only strings with a clock can spell the same time.
-            middle = day.date().isoformat()
-            ranges += [(f"{first} ", f"{first}~"), (f"{last[:-1]} ", last)]
+            ranges += [(f"{first} ", f"{first}~"), (f"{last} ", f"{last}~")]
             ranges.append((f"{middle} " if constant == middle else middle, f"{middle}~"))
     return tuple(ranges)

@@ -17,7 +17,7 @@ from kvql.errors import Reason
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.spelt_values import spelt_number
 from kvql_server.sql.expressions.library.surprises import BOTH, NUMBER, NUMERIC_STRING, kind_of, kinds_in
-from kvql_server.sql.expressions.library.type_mismatch_detection import time_of
+from kvql_server.sql.expressions.library.type_mismatch_detection import have_one_spelling, time_of
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Batches, Context
 from kvql_server.sql.operators.batches import Batch
@@ -62,6 +62,12 @@ def of_extreme(function: str, slot: Slot, name: str, groups: Sequence[Slot] = ()
     return MixedValues(slot, name, BOTH, partial(_has_other_extreme, min if function == "min" else max), groups)
 
 
+def of_filtered_extreme(function: str, slot: Slot, name: str, groups: Sequence[Slot]) -> MixedValues:
+    """Return the check for a column that the query also compares with a number, which shows what its strings mean."""
+    is_wrong = partial(_has_other_spelt_extreme, min if function == "min" else max)
+    return MixedValues(slot, name, NUMERIC_STRING, is_wrong, groups)
+
+
 def of_running_extreme(slot: Slot, name: str, groups: Sequence[Slot]) -> MixedValues:
     return MixedValues(slot, name, BOTH, _is_any_number_after_string, groups)
 
@@ -82,21 +88,25 @@ def _are_numbers_misordered(values: list[Any]) -> bool:
 
 
 def _are_times_misordered(values: list[Any]) -> bool:
-    strings = {one for one in values if type(one) is str}
-    # Times with the same length, separator and offset have the order of their strings.
-    if len({(len(one), one[10:11], one[16:].lstrip(":.0123456789")) for one in strings}) < 2:
+    strings = [one for one in values if type(one) is str]
+    if not strings or have_one_spelling(strings):
         return False
-    times = filter(None, map(time_of, sorted(strings)))
+    times = filter(None, map(time_of, sorted(set(strings))))
     return any(first > second for first, second in pairwise(times))
 
 
 def _has_other_extreme(pick: Callable[..., Any], values: list[Any]) -> bool:
+    """Do the same as ``_has_other_spelt_extreme``, but let strings compare as text if there is no number among them."""
+    return any(kind_of(one) == NUMBER and one == one for one in values) and _has_other_spelt_extreme(pick, values)
+
+
+def _has_other_spelt_extreme(pick: Callable[..., Any], values: list[Any]) -> bool:
     """Return whether ``min`` or ``max`` would choose another value if the numeric strings were numbers."""
     numbers = [one for one in values if kind_of(one) == NUMBER and one == one]
     strings = [one for one in values if type(one) is str and spelt_number(one) is not one]
-    if not (numbers and strings):
+    if not strings:
         return False
-    chosen = min(numbers) if pick is min else spelt_number(max(strings))
+    chosen = min(numbers) if pick is min and numbers else spelt_number(pick(strings))
     return bool(chosen != pick([*numbers, *map(spelt_number, strings)]))
 
 

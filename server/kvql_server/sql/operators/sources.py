@@ -227,8 +227,8 @@ class Scan(Operator):
         if lookup is None or not self.context.builder.compared_fields:
             return lookup
         for _, search in await self._missed_twins(lookup, sought):
-            ranges = search.ranges if lookup.others is None else lookup.others.ranges + search.ranges
-            lookup = lookup._replace(others=search._replace(ranges=ranges))
+            others = lookup.others or search._replace(ranges=())
+            lookup = lookup._replace(others=others._replace(ranges=others.ranges + search.ranges))
         return lookup
 
     async def _missed_twins(self, lookup: Lookup, sought: Sequence[Any]) -> list[tuple[ComparedField, Search]]:

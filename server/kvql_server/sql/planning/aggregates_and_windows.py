@@ -210,7 +210,7 @@ def _add_aggregate(flow: Flow, groups: _Groups, slots: Sequence[Slot], source: O
         flow.last, [*groups.number, *slots], groups.calls, groups.carried, is_whole=is_whole, outer=groups.outer
     )
     for call in [one for one in groups.calls if one.arguments]:
-        aggregate.checks += spelling_checks.of_extreme(flow.context, call, aggregate.keys)
+        aggregate.checks += spelling_checks.of_extreme(source, call, aggregate.keys)
     flow.last = aggregate
     if groups.outer is None:
         _push_down(source, groups.keys, aggregate)
@@ -607,7 +607,7 @@ def add_windows(flow: Flow, nodes: Sequence[Node], each: Sequence[Slot]) -> None
         sorted_by = [one.children[0] for one in order]
         checks = spelling_checks.of_sort(flow.last, sorted_by, flow.slots(sorted_by))
         for call, frame in calls:
-            checks += spelling_checks.of_extreme(flow.context, call, slots, has_frames=bool(keys) or frame != Frame())
+            checks += spelling_checks.of_extreme(flow.last, call, slots, has_frames=bool(keys) or frame != Frame())
         if slots or keys:
             flow.last = Sort(flow.last, [*map(SortKey, slots), *keys])
             flow.last.detail = flow.context.text(over)

@@ -95,7 +95,7 @@ def _end(whole: Scan, call: Call, calls: Sequence[Call]) -> Side:
         keys = [SortKey(slot, ordering.descending), *([] if ordering.takes_any else [SortKey(scan.keys)])]
         flow.last = sort = Sort(flow.last, keys, 1)
         sort.command, sort.received.spare = one_row, SPARE_MAX
-        sort.checks = spelling_checks.of_extreme(scan.context, call._replace(arguments=[slot]))
+        sort.checks = spelling_checks.of_extreme(scan, call._replace(arguments=[slot]))
         sort.received.watches_mixture = bool(sort.checks)
         sort.name, sort.detail = "top", f"1 by {flow.context.text([node])}" + " DESC" * ordering.descending
         if (lookup := access.index_in_order(scan, ordering)) is not None:

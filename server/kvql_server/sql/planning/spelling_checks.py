@@ -46,10 +46,7 @@ def of_sort(
     for key, slot in zip(keys, slots, strict=True):
         if not _is_checked(context, slot):
             continue
-        operands = _operands_beside(key, conditions)
-        for origin in column_lineage.origins(rows, [key]):
-            for field in filter(None, origin.nodes):
-                operands += _operands_beside(field, origin.scan.conditions)
+        operands = _operands_beside(key, conditions) + _operands_in_scans(key, rows)
         has_number = any(map(is_written_number, operands))
         if has_number or any(time_of(one.peek()) for one in operands if one.op == pb.OP_CONSTANT):
             from kvql_server.sql.operators import mixed_values
@@ -57,6 +54,15 @@ def of_sort(
             make = mixed_values.of_sorted_numbers if has_number else mixed_values.of_sorted_times
             checks.append(make(slot, context.name_in_hint(key)))
     return checks
+
+
+def _operands_in_scans(subject: Node, rows: Operator) -> list[Node]:
+    """Return what an expression is compared with in the scans that have produced some rows."""
+    operands: list[Node] = []
+    for origin in column_lineage.origins(rows, [subject]):
+        for field in filter(None, origin.nodes):
+            operands += _operands_beside(field, origin.scan.conditions)
+    return operands
 
 
 def _operands_beside(subject: Node, conditions: Sequence[Node]) -> list[Node]:
@@ -70,17 +76,21 @@ def _operands_beside(subject: Node, conditions: Sequence[Node]) -> list[Node]:
 
 
 def of_extreme(
-    context: Context, call: Call, groups: Sequence[Slot] = (), *, has_frames: bool = False
+    rows: Operator, call: Call, groups: Sequence[Slot] = (), *, has_frames: bool = False
 ) -> list[MixedValues]:
     """Return the check for an aggregate, if it looks for a minimum or a maximum and needs one.
 
     With ``has_frames``, it is a window function that sees different parts of each group."""
+    context = rows.context
     if call.name not in _EXTREMES or not _is_checked(context, call.arguments[-1]):
         return []
     from kvql_server.sql.operators import mixed_values
 
-    name = context.name_in_hint(call.node.children[len(call.arguments) - 1])
+    argument = call.node.children[len(call.arguments) - 1]
+    name = context.name_in_hint(argument)
     groups = [*groups, call.condition] if call.condition else groups  # FILTER splits each group in two
     if has_frames:
         return [mixed_values.of_running_extreme(call.arguments[-1], name, groups)]
-    return [mixed_values.of_extreme(_EXTREMES[call.name], call.arguments[-1], name, groups)]
+    is_filtered = any(map(is_written_number, _operands_in_scans(argument, rows)))
+    make = mixed_values.of_filtered_extreme if is_filtered else mixed_values.of_extreme
+    return [make(_EXTREMES[call.name], call.arguments[-1], name, groups)]

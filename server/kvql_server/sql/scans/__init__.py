@@ -19,5 +19,6 @@ layers.
 
 In an index ``USING gin``, a pair has a term for each member and item (``expressions.gin_index_keys``). For ``@>``,
 ``sql.scans.gin_index_search`` offers one search for each member of the constant, and the rarest one is read. If the
-first field can be a plain value, a pair also has an ordinary term.
+first field can be a plain value, a pair also has an ordinary term. Times that are stored as strings are the subject of
+``sql.scans.time_windows``.
 """

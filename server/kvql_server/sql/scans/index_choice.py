@@ -7,7 +7,7 @@ from decimal import Decimal
 from itertools import product, takewhile
 from math import inf, prod
 from operator import eq, itemgetter
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from kvql.language.dialects import evaluation_dialect
 from kvql.support.records import NamedTuple
@@ -20,11 +20,12 @@ from kvql_server.engines.index_entries import NULL, PART, Search, entries_of
 from kvql_server.sql.expressions import Scope, index_terms, partial_indexes
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.gin_index_keys import is_sorted, letter
-from kvql_server.sql.expressions.index_predicates import Condition, Restriction, Written, restricted
+from kvql_server.sql.expressions.index_predicates import Condition, Restriction, Written, restricted, spellings_of
 from kvql_server.sql.expressions.library import casts, type_mismatch_detection
 from kvql_server.sql.expressions.library.surprises import kind_of
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.own_order import sortable
+from kvql_server.sql.scans import time_windows
 from kvql_server.transaction import Transaction
 
 FOUND_MAX: Final = 8192
@@ -163,15 +164,27 @@ def _with_spelt(lookup: Lookup, found: Sequence[Restriction]) -> Lookup:
     """Add the entries in which one of the equal fields has a string that spells its constant."""
     index = lookup.declared
     ranges: list[_Range] = []
+    sieve = lookup.others and lookup.others.sieve
     for at, path in enumerate(index.paths[: lookup.equal]):
-        spelt = next(one.spelt for one in found if one.path == path and one.operator == pb.OP_EQ)
-        for parts in product(*_equal(index, found)[:at]) if spelt else ():
-            before = "".join([part + PART for part in parts]) + index_terms.TEXT
-            ranges += [(before + first, before + last + index_terms.UNTIL) for first, last in spelt]
+        equality = next(one for one in found if one.path == path and one.operator == pb.OP_EQ)
+        if not equality.spelt:
+            continue
+        before = ["".join([part + PART for part in parts]) for parts in product(*_equal(index, found)[:at])]
+        if sieve is None and (sieve := time_windows.for_equality(before, equality.constants)):
+            ranges += sieve.ranges
+            continue
+        for start in before:
+            ranges += _string_ranges(start, equality.spelt)
     if not ranges:
         return lookup
     ranges += lookup.others.ranges if lookup.others else ()
-    return lookup._replace(others=Search(index, tuple(ranges), FOUND_MAX))
+    return lookup._replace(others=Search(index, tuple(ranges), FOUND_MAX, sieve=sieve))
+
+
+def _string_ranges(before: str, spelt: Sequence[tuple[str, str]]) -> list[_Range]:
+    """Return the entries for ``Restriction.spelt``. ``before`` has the parts of the earlier fields."""
+    start = before + index_terms.TEXT
+    return [(start + first, start + last + index_terms.UNTIL) for first, last in spelt]
 
 
 def _with_loose(lookup: Lookup, found: Sequence[Restriction]) -> Lookup:
@@ -194,6 +207,8 @@ def expected(transaction: Transaction, namespace: str, lookup: Lookup) -> float:
     file for this."""
     total = 0
     for search in filter(None, (lookup.search, lookup.others)):
+        if search.sieve is not None:  # it usually lets nothing through
+            search = search._replace(ranges=tuple([one for one in search.ranges if one not in search.sieve.ranges]))
         count = transaction.indexes.count(namespace, search)
         if count is None or count > search.limit:
             return inf
@@ -285,7 +300,7 @@ def repeated(record: Namespace, where: Condition, lookup: Lookup, ordering: Orde
         if len(found) < len(used) or len(equal) != count or (order != "all" and _are_unordered(equal, rest)):
             raise Unusual
         most = VALUES_MAX if count == 1 else TERMS_MAX
-        made = _lookup(index, equal, rest) if prod(map(len, equal)) <= most else None
+        made = _lookup(index, equal, rest, order) if prod(map(len, equal)) <= most else None
         if made is None:
             raise Unusual
         made = _with_spelt(made, found)
@@ -299,7 +314,7 @@ def repeated(record: Namespace, where: Condition, lookup: Lookup, ordering: Orde
 def _for_plain(
     lookup: Lookup, used: list[Written], record: Namespace, general: Callable[..., Lookup]
 ) -> Callable[..., Lookup]:
-    """Return a function like ``general``. It is faster for integers and texts that have no second meaning."""
+    """Return a function like ``general``. It is faster for integers, and for texts that have no second meaning."""
     index, count, order = lookup.declared, lookup.equal, lookup.search.order
     used = sorted(used, key=lambda one: index.paths.index(one.field.path))
     first, rest = used[:count], used[count:]
@@ -320,8 +335,9 @@ def _for_plain(
             return general
         if kind is None and (one.field.as_json or own.is_member or Type.TEXT not in own.stored or sortable(own)):
             return general
-        tests += [(at, kind or (None if one in first else int), kind is None) for at in one.places]
-    places, has_others = [one.places[0] for one in first], rest and not declared.get(rest[0].field.path)
+        tests += [(at, kind or int, kind is None) for at in one.places]
+    places = [(one.places[0], declared.get(one.field.path) is None) for one in first]
+    has_others = rest and not declared.get(rest[0].field.path)
     ends, until = [(one.operator, one.places[0], one.places[-1]) for one in rest], index_terms.UNTIL
 
     def plain(*constants: Any) -> Lookup:
@@ -331,18 +347,27 @@ def _for_plain(
             ):
                 return general(*constants)
         before = ""
-        for at in places:
+        spelt: list[_Range] = []
+        for at, is_untyped in places:
+            if is_untyped and type(constants[at]) is int:
+                if constants[at] in (0, 1):  # they may be meant as booleans
+                    return general(*constants)
+                spelt += _string_ranges(before, spellings_of((constants[at],)))
             before += index_terms.part(constants[at]) + PART
+        others = Search(index, tuple(spelt), FOUND_MAX) if spelt else None
         if not ends:
             span = entries_of(before[:-1]) if count == len(index.paths) else (before, before[:-1] + until)
-            return Lookup(index, Search(index, (span,), FOUND_MAX, order), None, count, lookup.tied, None, lookup.loose)
+            search = Search(index, (span,), FOUND_MAX, order)
+            return Lookup(index, search, others, count, lookup.tied, None, lookup.loose)
         start, end = kinds = _PLAIN_KINDS[kind := type(constants[ends[0][1]])]
         for operator, low, high in ends:
             if not type(constants[low]) is type(constants[high]) is kind:
                 return general(*constants)
             span = _between(operator, constants[low], constants[high])
             start, end = max(start, span[0]), min(end, span[1])
-        others = _others(index, (before,), *kinds) if has_others else None
+        if has_others:
+            others = _others(index, (before,), *kinds)
+            others = others._replace(ranges=(*spelt, *others.ranges)) if spelt else others
         search = Search(index, ((before + start, before + end),), FOUND_MAX, order)
         return Lookup(index, search, others, count, lookup.tied, None, lookup.loose)
 
@@ -364,6 +389,7 @@ def for_order(record: Namespace, where: Condition, chosen: Lookup | None, orderi
         for one in record.fields
         if (one.name,) in fields and casts.is_read_raw(named(one.type), where.rules)
     }
+    order: Literal["first", "last"] = "last" if ordering.descending else "first"
     for index in _ordinary(record, where, found, {fields[0]}):
         first = index.paths.index(fields[0])
         own, equal = index.paths[first:], _equal(index, found)[:first]
@@ -375,9 +401,9 @@ def for_order(record: Namespace, where: Condition, chosen: Lookup | None, orderi
             continue
         if len(equal) == first and all(len(parts) == 1 for parts in equal):
             rest = [r for r in found if r.path == own[0] and r.operator != pb.OP_EQ and not r.allows_others]
-            if (lookup := _lookup(index, equal, rest)) is not None:
+            if (lookup := _lookup(index, equal, rest, order)) is not None:
                 lookup = _with_loose(_with_spelt(lookup, found), found)
-                search = lookup.search._replace(order="last" if ordering.descending else "first")
+                search = lookup.search._replace(order=order)
                 fitting.append(lookup._replace(search=search, tied=0 if is_exact else first + shared))
     return max(fitting, key=lambda one: one.tied or inf, default=None)
 
@@ -425,8 +451,11 @@ def _equal(index: Index, found: Sequence[Restriction], *, with_doubted: bool = F
     return out
 
 
-def _lookup(index: Index, equal: Sequence[Sequence[str]], rest: Sequence[Restriction]) -> Lookup | None:
-    """Return the part of an index with these first fields. ``rest`` restricts the next field to a range."""
+def _lookup(
+    index: Index, equal: Sequence[Sequence[str]], rest: Sequence[Restriction], order: str = "all"
+) -> Lookup | None:
+    """Return the part of an index with these first fields. ``rest`` restricts the next field to a range. ``order`` is
+    the one in which the caller will read it."""
     whole = len(equal) == len(index.paths)
     terms_found = [PART.join(parts) for parts in product(*equal)]
     if not rest:
@@ -438,15 +467,18 @@ def _lookup(index: Index, equal: Sequence[Sequence[str]], rest: Sequence[Restric
         return Lookup(index, Search(index, tuple(ranges), most), None, len(equal))
     first = type(rest[0].constants[0])
     rest = [r for r in rest if not r.allows_others] or [r for r in rest if type(r.constants[0]) is first]
+    before = [term + PART if term else "" for term in terms_found]
+    rest, sieve = time_windows.for_range(before, rest, order) or (rest, None)
     bounds = [_bounds(one) for one in rest]
     bounds += [_row_bounds(one) for one in rest if one.then and one.then.path in index.paths[len(equal) + 1 :][:1]]
     start, end = max([low for low, _ in bounds]), min([high for _, high in bounds])
     kinds = _kinds(index_terms.part(rest[0].constants[0])[0])
     if kinds is None:
         return None
-    before = [term + PART if term else "" for term in terms_found]
     found = Search(index, tuple([(b + start, b + end) for b in before]), FOUND_MAX)
     others = _others(index, before, *kinds)
+    if sieve is not None:
+        others = others._replace(ranges=others.ranges + sieve.ranges, sieve=sieve)
     if rest[0].allows_others:
         return Lookup(index, found._replace(ranges=found.ranges + others.ranges), None, len(equal))
     return Lookup(index, found, others, len(equal))

@@ -282,7 +282,7 @@ class Rounds:
 
     def move_nulls(self, position: int) -> None:
         """Treat NULL as the largest value of this field. The fields before it must be the same in all entries."""
-        name, [(start, end)], limit, order, _ = self.search
+        name, [(start, end)], limit, order, *_ = self.search
         after_nulls = PART.join([*start.split(PART)[:position], AFTER_NULL])
         if start < after_nulls:  # otherwise a comparison has left out NULL
             nulls, values = (start, after_nulls), (after_nulls, end)
@@ -291,7 +291,7 @@ class Rounds:
 
     def start_after(self, last: str, count: int) -> None:
         """Leave out the entries up to ``last``, which would have given ``count`` rows."""
-        name, [(start, end)], limit, order, _ = self.search
+        name, [(start, end)], limit, order, *_ = self.search
         rest = (last + "\0", end) if order == "first" else (start, last)
         self.search = Search(name, (rest,), limit - count, order)
         self._wanted -= count
@@ -341,7 +341,7 @@ class Rounds:
             start = self._null_starts.pop()
             self.search = Search(self.search.name, ((start, start + AFTER_NULL),), SPARE_MAX)
             return True
-        name, [(start, end)], limit, order, _ = self.search
+        name, [(start, end)], limit, order, *_ = self.search
         if has_enough:  # only the pairs that tie with the last one are missing
             self._later = None
             start = PART.join(term_of(last).split(PART)[: self._tied])
@@ -356,7 +356,7 @@ class Rounds:
         return True
 
     def _turn(self, ties: tuple[tuple[str, str | None], ...]) -> Search:
-        name, _, _, order, _ = self.search
+        name, _, _, order, *_ = self.search
         search = Search(name, ties, self.turned, "last" if order == "first" else "first")
         self._wanted = self._count() + self.turned
         self._tied += 1

@@ -295,9 +295,9 @@ class Loops:
             assert scan.received is not None
             lookup = self._lookup(scan)
             if scan.received.watches_mixture:
-                from kvql_server.statements.prepared.codegen_type_checks import unless_mixed
+                from kvql_server.statements.prepared.codegen_type_checks import MixtureCheck
 
-                lookup = f"{code.bind(unless_mixed)}(io, {storage}, {lookup})"
+                lookup = f"{code.bind(MixtureCheck().check)}(io, {storage}, {lookup})"
             walk = f"{lookup}, {scan.lookup.tied}, {scan.received.moves_nulls}, {scan.received.nulls_ahead}"
             rest = f"{walk}, {self._sorted[scan]}, {wanted}, {code.bind(_Containers())}"
             pairs = f"{code.bind(_in_order)}(io, {storage}, {path}, {rest})"
@@ -638,8 +638,10 @@ def _round(io: Reader, rows: list[Any], seen: set[Any] | None) -> list[Any]:
 
 def _check_others(io: Reader, storage: str, lookup: Lookup) -> None:
     """Leave the statement to the executor if it must also read pairs whose field has another type or spelling."""
-    others = lookup.others and io.find(storage, Search(lookup.others.name, lookup.others.ranges, 16))
-    need(not others or not (others.keys or others.changed))
+    assert lookup.others is not None
+    name, ranges, _, order, _, sieve = lookup.others
+    others = io.find(storage, Search(name, ranges, 16, order, True, sieve))
+    need(not (others.keys or others.changed))
 
 
 class _Containers:

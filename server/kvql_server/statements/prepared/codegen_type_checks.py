@@ -50,14 +50,24 @@ def _contains(io: Reader, storage: str, lookup: Lookup, prefix: str, kinds: int)
     return step(index_type_mismatches.contains(find, lookup.declared, prefix, kinds))
 
 
-def unless_mixed(io: Reader, storage: str, lookup: Lookup) -> Lookup:
-    """Return a lookup for ``min`` or ``max``, unless its field has both numbers and numeric strings."""
+class MixtureCheck:
+    """The check of the field of ``min`` or ``max``. Like an ``IndexCheck``, it holds until the next commit."""
 
-    async def find(search: Search) -> Found | None:
-        return io.find(storage, search)
+    def __init__(self) -> None:
+        self._unmixed: object = None
 
-    need(not step(index_type_mismatches.is_mixed(find, lookup)))
-    return lookup
+    def check(self, io: Reader, storage: str, lookup: Lookup) -> Lookup:
+        """Return ``lookup``, unless its field has both numbers and numeric strings."""
+
+        async def find(search: Search) -> Found | None:
+            return io.find(storage, search)
+
+        question = io.direct.revision, lookup.declared, index_type_mismatches.prefix_of(lookup, lookup.equal)
+        is_written = io.has_written(storage)
+        if is_written or question != self._unmixed:
+            need(not step(index_type_mismatches.is_mixed(find, lookup)))
+            self._unmixed = None if is_written else question
+        return lookup
 
 
 class HashedColumn:

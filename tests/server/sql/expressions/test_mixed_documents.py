@@ -186,6 +186,25 @@ def test_a_sort_that_would_disagree_with_its_filter_is_refused(index):
         assert answer(con, cast) == ["b", "a", "c"]
 
 
+@pytest.mark.parametrize("path", ["rows", "index", "columns"])
+def test_an_extreme_that_would_disagree_with_its_filter_is_refused(path):
+    with (
+        kvql.connect(":memory:", autocommit=True) as con,
+        columns.forced(columns.SMALL) if path == "columns" else nullcontext(),
+    ):
+        con.execute('PUT a {"p": "9.99"}, b {"p": "120"}, c {"p": "1000"}, d {"p": "950.5"}')
+        if path == "index":
+            con.execute("CREATE INDEX ON main (p)")
+        for _ in range(policy.AFTER + 2):
+            for text in ("SELECT max(p) WHERE p > 100", "SELECT min(p) FROM (SELECT p FROM main WHERE p > 100) s"):
+                assert answer(con, Query(text, [], [])) == REFUSED
+            assert answer(con, Query("SELECT max(p) WHERE p BETWEEN 100 AND 999", [], [])) == ["950.5"]
+            assert answer(con, Query("SELECT max(p) WHERE p > 100 GROUP BY key ORDER BY key LIMIT 1", [], [])) == [
+                "120"
+            ]
+            assert answer(con, Query("SELECT max(p)", [], [])) == ["950.5"]  # two stored strings compare as text
+
+
 def test_a_number_never_misses_the_padded_key_of_a_table():
     with kvql.connect(":memory:", autocommit=True) as con:
         con.executescript('CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (7); PUT o1 {"buyer": 7}')

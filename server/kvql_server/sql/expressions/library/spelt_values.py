@@ -30,6 +30,8 @@ def chosen_as_spelt(read: Callable[[Any], Any], choose: Callable[..., Any], *val
 
 def shortest_spellings(number: int | Decimal | float) -> list[str]:
     """Return the shortest strings that spell a number. All the others only add zeros after the decimal point."""
+    if type(number) is int and 0 < number < 2**63:
+        return [str(number)]
     exact = Decimal(number)
     if not exact.is_finite() or abs(exact.adjusted()) > LENGTH_MAX:
         return []

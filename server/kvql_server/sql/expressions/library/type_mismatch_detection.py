@@ -10,13 +10,12 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable, Container, Hashable, Iterable, Sequence
-from contextlib import suppress
-from datetime import date, datetime, timedelta
+from datetime import date, datetime
 from decimal import Decimal
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.errors import Error
 from kvql.result import Notice, WarningNotice
 from kvql.support.patterns import lazy_pattern
 from kvql.support.records import NamedTuple
@@ -37,6 +36,8 @@ _WHOLE: Final = ("value",)
 _LENGTH_MAX: Final = 64
 _NUMBER: Final = lazy_pattern(r"\s*[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?\s*")
 _DATE: Final = lazy_pattern(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
+_UTC_TIME: Final = lazy_pattern(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(?:\.[0-9]{1,6})?Z")
+_ZEROS: Final = str.maketrans("123456789", "0" * 9)
 _CLASSES: Final[dict[type, type]] = {str: str, Quoted: str, int: int, Decimal: int, float: int, bool: bool}
 _to_decimal: Final = casts.caster("decimal", ())
 
@@ -85,13 +86,26 @@ def doubted(constants: Iterable[Any]) -> list[Any]:
     return [one for constant in constants for one in (*twins_of(constant), *_spellings(constant))]
 
 
-def days_around(text: str) -> tuple[str, str]:
-    """Return a range of strings that includes every spelling of a time, whatever its offset is."""
+def days_around(text: str) -> tuple[str, ...]:
+    """Return the three dates with which a spelling of a time can begin, whatever its offset is."""
     time = time_of(text)
     assert time is not None
-    day = time.date().toordinal()
-    before, after = [date.fromordinal(min(max(one, 1), date.max.toordinal())) for one in (day - 1, day + 1)]
-    return before.isoformat(), f"{after.isoformat()}~"
+    return _neighbouring_days(time.toordinal(), 1)
+
+
+@lru_cache(maxsize=1024)
+def _neighbouring_days(ordinal: int, distance: int) -> tuple[str, ...]:
+    ordinals = range(ordinal - distance, ordinal + distance + 1)
+    return tuple([date.fromordinal(min(max(one, 1), date.max.toordinal())).isoformat() for one in ordinals])
+
+
+def have_one_spelling(times: Sequence[str]) -> bool:
+    """Return whether strings only differ in the digits of their dates and clocks, so that they sort as their times."""
+    first = times[0]
+    offset = first[16:].lstrip(":.0123456789")
+    lines = "\n".join([*times, ""])
+    has_one_shape = lines.translate(_ZEROS) == f"{first}\n".translate(_ZEROS) * len(times)
+    return has_one_shape and lines.count(f"{offset}\n") == len(times)
 
 
 def _spellings(constant: Any) -> list[str]:
@@ -229,7 +243,7 @@ class Twins:
 class TimeBounds:
     """The constants of ``<``, ``>`` or BETWEEN, of which one at least is a time as a text."""
 
-    __slots__ = ("_are_times", "_constants", "_ends", "_given", "_near", "_spellings")
+    __slots__ = ("_are_times", "_constants", "_ends", "_given", "_near", "_spellings", "_utc_length")
 
     def __init__(self, *constants: Any) -> None:
         self._given = constants
@@ -237,17 +251,20 @@ class TimeBounds:
         self._spellings = Spellings(constants)
         self._near: tuple[str, ...] | None = None
         """Texts of other days have the same order as their times, whatever their zones are."""
+        lengths = {_utc_length(one) if self._are_times else 0 for one in constants}
+        self._utc_length = lengths.pop() if len(lengths) == 1 else 0
+        """If the constants have the usual spelling and one length, that length."""
 
     def _read_constants(self) -> tuple[str, ...]:
         """Read the constants as times, which a column of the type TEXT does not need. Return the days near them."""
         self._ends = [time_of(one) for one in self._given]
         self._constants = [one for one, end in zip(self._given, self._ends, strict=True) if end]
-        self._near = tuple([day for one in self._constants for day in _days_around(one)])
+        self._near = tuple([day for end in self._ends if end for day in _neighbouring_days(end.toordinal(), 2)])
         return self._near
 
     def ordered(self, result: bool | None, value: Any, tests: Any, site: Site, skipped: Skipped) -> bool | None:
         """Return ``result``, and report it if it is another for times. ``tests`` compare a time with each constant."""
-        if type(value) is not str:
+        if type(value) is not str or (len(value) == self._utc_length == _utc_length(value) > 0):
             return result
         if not (self._spellings.are_iso and looks_like_iso(value)):
             if not site.is_settled(skipped, result) and (other := self._spellings.misordered(value, tests, result)):
@@ -343,10 +360,9 @@ class Computed:
             self._report(skipped, result, value, other, 1)
 
 
-def _days_around(text: str) -> Iterable[str]:
-    for distance in range(-2, 3):
-        with suppress(OverflowError, ValueError, Error):
-            yield (date.fromisoformat(text[:10]) + timedelta(distance)).isoformat()
+def _utc_length(text: str) -> int:
+    """Return the length of a time such as ``2026-01-31T12:00:00.5Z``, and 0 for any other spelling."""
+    return len(text) if _UTC_TIME.fullmatch(text) else 0
 
 
 def _shown(value: Any) -> str:
