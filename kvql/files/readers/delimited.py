@@ -126,7 +126,7 @@ class Delimited:
         chunk_ends: list[int] = []
         most = self._options.row_length_max
         self._comments = [0, 0]
-        for chunk in chunks_from(self._source, self._encoding, first_line):
+        for chunk in _terminated(chunks_from(self._source, self._encoding, first_line)):
             text += chunk
             chunk_ends.append(len(text))
             is_open = is_open and self._sniffer.dialect.quote not in chunk
@@ -241,6 +241,21 @@ def chunks_from(
                 yield from [chunk[start : start + _BLOCK] for start in range(at, len(chunk), _BLOCK)]
     if held and not skipped:
         yield held
+
+
+def _terminated(chunks: Iterator[str]) -> Iterator[str]:
+    """Add a line break to a file that doesn't end with one.
+
+    Its last line would otherwise be a block of its own, and notes and totals are only recognized in the last block."""
+    unterminated = ""
+    for chunk in chunks:
+        if unterminated:
+            yield unterminated
+        unterminated = "" if chunk.endswith(("\n", "\r")) else chunk
+        if not unterminated:
+            yield chunk
+    if unterminated:
+        yield unterminated + "\n"
 
 
 def columns_of(text: str, dialect: Dialect, width: int) -> list[Sequence[str]] | None:
