@@ -1,12 +1,14 @@
-"""Find the notes below a table, such as ``Source: Eurostat``.
+"""Find the notes below a table, such as ``Source: Eurostat``, and summaries such as its average.
 
 A guess must never drop a row of data. So the notes have to begin with a label, and none of their lines may have a
-second cell. Every label except ``Source:`` and ``©`` also needs an empty line above it.
+second cell. Every label except ``Source:`` and ``©`` also needs an empty line above it. A summary has
+numbers, so it is only left out if the user asks for that with the option ``totals``.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final
 
@@ -14,10 +16,16 @@ from kvql.files.readers.blocks import Block, Row, is_blank, length
 from kvql.files.text import line_ends
 
 _ROWS_MAX: Final = 50
+_LABEL_MAX: Final = 30
 _SOURCE: Final = r"(?i)\s*(?:(?:data )?sources?|quellen?|fuentes?|fonte|bron) ?:|\s*(?:©|copyright )"
 _NOTE: Final = (
     r"(?i)\s*(?:(?:foot)?notes?(?: ?[:0-9]|$)|(?:last )?updated\b|data from |(?:exported|generated|downloaded) "
     r"|(?:[*†]+|\(?[0-9a-z][.)/]|\[[0-9a-z]\]) ?\S+ \S+ \S)"
+)
+_AVERAGE: Final = r"(?i)\W*(?:avg|average|mean|median|mittelwert|durchschnitt|moyenne|promedio)\W*"
+_STATISTIC: Final = (
+    rf"{_AVERAGE}|\W*(?:min(?:imum)?|max(?:imum)?|count|n|sum|totals?|st(?:d|andard)?\.? ?(?:dev\w*)?|variance"
+    r"|(?:quartile|percentile) ?[0-9]*)\W*"
 )
 
 
@@ -33,10 +41,36 @@ def first_note(last: Block) -> Row | None:
     for above, row in reversed(list(pairwise(rows))):
         if not _is_prose(row, is_failed=row.line in failed):
             break
-        is_apart = row.line > above.line + 1 + line_ends(above.text)
-        if re.match(_SOURCE, row.cells[0]) or (is_apart and re.match(_NOTE, row.cells[0])):
+        if re.match(_SOURCE, row.cells[0]) or (_is_apart(above, row) and re.match(_NOTE, row.cells[0])):
             found = row
     return found
+
+
+def first_of_summary(last: Block, width: int) -> Row | None:
+    """Return the row at which a summary begins in the last block of a table, or None if there is none.
+
+    A summary follows an empty line, each of its rows has a label such as ``Max``, and one of them is an average."""
+    final = last.only([len(last) - 1])
+    if not _is_labelled(_STATISTIC, [final.column(at)[0] for at in range(width)]):
+        return None  # the usual case, in which no row has to be parsed again
+    rows = [*map(last.row, range(max(0, len(last) - _ROWS_MAX), len(last)))]
+    start = len(rows) - 1
+    while start and not _is_apart(rows[start - 1], rows[start]):
+        start -= 1
+    data, summary = rows[:start], rows[start:]
+    if not data or not all(_is_labelled(_STATISTIC, row.cells) for row in summary):
+        return None
+    if any(_is_labelled(_AVERAGE, row.cells) for row in data):
+        return None  # the word is data, as in a column of ratings
+    return summary[0] if any(_is_labelled(_AVERAGE, row.cells) for row in summary) else None
+
+
+def _is_labelled(label: str, cells: Sequence[str]) -> bool:
+    return any(len(cell) < _LABEL_MAX and re.fullmatch(label, cell) for cell in cells)
+
+
+def _is_apart(above: Row, row: Row) -> bool:
+    return row.line > above.line + 1 + line_ends(above.text)
 
 
 def may_be_note(row: Row, block: Block) -> bool:

@@ -111,7 +111,7 @@ class Table:
         self._total_lines: list[int] = []
         """The lines of the totals that are left out because of their sums."""
         self._notes_line: int | None = None
-        """The line at which the notes below the table begin."""
+        """The line at which the notes or the summary below the table begin."""
         findings.options |= {"header": heads if heads > 1 else bool(heads), "skip": first.line - 1}
         if options.header is None and not heads and options.placement is None and not options.names:
             message = f"line {first.line} looks like data, so the columns are called {listed(self.names[:3])}"
@@ -229,6 +229,9 @@ class Table:
                 self._look_for_notes(held)
                 held = self._without_notes(held)
             if not self._options.totals and len(held):
+                self._look_for_summary(held)
+                held = self._without_notes(held)
+            if not self._options.totals and len(held):
                 self._look_for_totals(first or held, held, done, size)
             yield self._without_totals(held)
         self._grid.note()
@@ -236,9 +239,21 @@ class Table:
             verb = reason.format(*(("s", "was") if count == 1 else ("", "were")))
             self._findings.note(f"{counted(count, 'row')} {verb} skipped, {'first ' * (count > 1)}on line {line}")
 
-    def _look_for_notes(self, last: Block) -> None:
+    @property
+    def _may_have_footer(self) -> bool:
         is_exact = self._options.placement is not None or self.names[0] == KEY  # COPY and exports have only data
-        if self.width > 1 and not is_exact and (row := footnotes.first_note(last)):
+        return self.width > 1 and not is_exact
+
+    def _look_for_summary(self, last: Block) -> None:
+        if not self._may_have_footer or (row := footnotes.first_of_summary(last, self.width)) is None:
+            return
+        if self._options.totals is None:
+            raise totals.refusal(f"line {row.line} looks like the start of a summary: {self._shown(row)}")
+        self._notes_line = row.line
+        self._findings.note(f"skipped the summary below the table, from line {row.line} on: {self._shown(row)}")
+
+    def _look_for_notes(self, last: Block) -> None:
+        if self._may_have_footer and (row := footnotes.first_note(last)):
             self._notes_line = row.line
             message = f"skipped the notes below the table, from line {row.line} on: {self._shown(row)}"
             self._findings.warn(message, "if they are data, " + add_option("totals", True))

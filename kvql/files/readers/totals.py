@@ -11,6 +11,7 @@ import math
 import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from itertools import product
 from typing import Final, NamedTuple
 
 from kvql import errors
@@ -37,6 +38,8 @@ _OUTER_ROWS: Final = 200
 """A file with totals has one among so many rows at its start or its end."""
 _COLUMNS_MAX: Final = 8
 """The number of columns that are summed up."""
+_LEVELS_MAX: Final = 4
+"""The number of levels of nested subtotals, including the rows themselves, that are recognized."""
 _FEW_ROWS: Final = 20
 _ODDS_MIN: Final = 10_000
 """Sums that agree by chance less often than once in so many files are not a coincidence."""
@@ -87,9 +90,9 @@ def check(
     if outer is not None and outer.is_certain:
         total = total or outer.row
     if total is not None:
-        message = f"line {total.line} looks like a total of other rows: {shorten(total.text)}"
-        hint = "to skip totals, " + add_option("totals", False) + "; to keep them, " + add_option("totals", True)
-        raise errors.error(errors.INVALID, message, hint=hint)
+        raise refusal(f"line {total.line} looks like a total of other rows: {shorten(total.text)}")
+    if columns:
+        _check_nested([*suspects.values()], blocks(), width, columns[:_COLUMNS_MAX])
     if outer is not None:
         message = f"line {outer.row.line} looks like a total, but is read as a row: {shorten(outer.row.text)}"
         findings.warn(message, "to skip it, " + add_option("totals", False))
@@ -99,6 +102,25 @@ def check(
         message = f"line {row.line} is read as a row, because it isn't the sum of other rows: {shorten(row.text)}"
         message += f"; so {'is' if more == 1 else 'are'} {counted(more, 'later row')}" * bool(more)
         findings.note(message, "to skip totals, " + add_option("totals", False))
+
+
+def _check_nested(suspects: Sequence[Row], blocks: Iterator[Block], width: int, columns: Sequence[int]) -> None:
+    """Raise 22023 if the unlabelled rows add up to a multiple of a total, because they include its subtotals."""
+    sums = _Sums(columns)
+    for block in blocks:
+        labels = set(labelled(block, width))
+        others = block.only([at for at in range(len(block)) if at not in labels])
+        sums.add({at: others.joined(at) for at in columns}, len(others))
+    for row, levels in product(suspects, range(2, _LEVELS_MAX + 1)):
+        if sums.rows > 2 * levels and sums.matches(row.cells, levels):
+            message = f"line {row.line} looks like a total of other rows: {shorten(row.text)}"
+            raise refusal(f"{message}; they add up to {levels} times as much, so filter out their subtotals too")
+
+
+def refusal(message: str) -> errors.Error:
+    """Return the error that asks the user to choose a value for the option ``totals``."""
+    hint = "to skip totals, " + add_option("totals", False) + "; to keep them, " + add_option("totals", True)
+    return errors.error(errors.INVALID, message, hint=hint)
 
 
 def _amounts(cells: Sequence[str]) -> list[int]:
@@ -235,14 +257,14 @@ class _Sums:
                     odds[at] = round(abs(total) * 1e6 / step)
         return set(odds.values())
 
-    def matches(self, cells: Sequence[str]) -> int:
-        """Return how many cells of a row are the sum of their column."""
+    def matches(self, cells: Sequence[str], times: int = 1) -> int:
+        """Return how many cells of a row are the sum of their column, after they are multiplied by ``times``."""
         amounts = _amounts(cells)
         matches = set()
         for (at, mark), found in self._sums.items():
             for total in _numbers(cells[at], mark) if at in amounts else ():
                 # each of the rows may have been rounded
                 rounding = 0.51 * min(self.rows, 10) / 10 ** len(total.partition(".")[2]) if "." in total else 0
-                if float(total) and math.isclose(found, float(total), rel_tol=1e-12, abs_tol=rounding):
+                if float(total) and math.isclose(found, times * float(total), rel_tol=1e-12, abs_tol=rounding):
                     matches.add(at)
         return len(matches)

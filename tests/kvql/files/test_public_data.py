@@ -120,10 +120,32 @@ def test_a_marker_is_null_among_numbers_and_does_not_make_a_header(load, marker)
 @pytest.mark.parametrize(
     "notes", ["Source: ONS, 2024\nAll figures are rounded.", ",\nNotes:,\n1. Provisional,", "\n* Excludes the islands"]
 )
-def test_the_notes_below_a_table_are_skipped(load, notes):
-    done = load(f"year,n\n2023,1\n2024,2\n{notes}\n")
+@pytest.mark.parametrize("end", ["\n", ""])
+def test_the_notes_below_a_table_are_skipped(load, notes, end):
+    done = load(f"year,n\n2023,1\n2024,2\n{notes}{end}")
     assert done.column("year") == [2023, 2024] and "skipped the notes below the table" in done.notices
     assert values(load, "SELECT max(year) FROM 'a.csv'") == [2024]
+
+
+@pytest.mark.parametrize(
+    "summary", [",,\n,17.2,AVG\n,8.6,MAX", "\nAverage,5.7,", "Total,17.2,\nMean,5.7,", "\nMedian,5.7,\n\nSource: ONS"]
+)
+def test_a_summary_below_a_table_needs_the_option_for_totals(load, summary):
+    (load.folder / "a.csv").write_text(f"city,km,kind\nA,5.7,x\nB,8.6,y\nC,2.9,x\n{summary}\n")
+    with pytest.raises(kvql.Error, match=r"line [56] looks like") as caught:
+        load.con.execute("SELECT sum(km) FROM 'a.csv'")
+    assert "totals = false" in caught.value.hint
+    assert values(load, "SELECT sum(km) FROM 'a.csv' WITH (totals = false)") == [Decimal("17.2")]
+
+
+def test_a_total_of_nested_subtotals_is_refused(load):
+    message = load.fails("name,n\nFruit,30\napple,10\npear,20\nVeg,12\nleek,5\nkale,7\nTotal,42\n")
+    assert "line 8 looks like a total" in message and "2 times as much" in message
+
+
+@pytest.mark.parametrize("rows", ["Good,5\nPoor,3\nAverage,4", "Ann,1\n\nMax,2", "Average,1\nGood,7\n\nAverage,3"])
+def test_a_row_that_may_be_data_is_not_a_summary(load, rows):
+    assert len(load(f"name,n\n{rows}\n").values) == len(rows.split())
 
 
 @pytest.mark.parametrize("rows", ["Note: call Bob,", "Source: a,\nTea,3", "\nRice,"])
