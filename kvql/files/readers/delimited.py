@@ -248,14 +248,16 @@ def _terminated(chunks: Iterator[str]) -> Iterator[str]:
 
     Its last line would otherwise be a block of its own, and notes and totals are only recognized in the last block."""
     unterminated = ""
+    line_break = None
     for chunk in chunks:
+        line_break = line_break or re.search(r"\r\n?|\n", chunk)
         if unterminated:
             yield unterminated
         unterminated = "" if chunk.endswith(("\n", "\r")) else chunk
         if not unterminated:
             yield chunk
     if unterminated:
-        yield unterminated + "\n"
+        yield unterminated + (line_break[0] if line_break else "\n")  # a mixture of line breaks is read more slowly
 
 
 def columns_of(text: str, dialect: Dialect, width: int) -> list[Sequence[str]] | None:

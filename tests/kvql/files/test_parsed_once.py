@@ -61,7 +61,7 @@ def test_the_outcome_is_the_same(load: Importer, parsed: list[str], monkeypatch:
         body = _body(rng, end).replace('5" disk', "disk")  # a stray quote can move the end of a block
         parsed.clear()
         from_memory = _outcome(load, f"key,t,n{end}{body}")
-        terminated = body if body.endswith(end) else body + "\n"
+        terminated = body.removesuffix(end) + end
         assert "".join(parsed) == 2 * terminated  # once for the import, and once for the query
         assert len({revision for _, revision in from_memory[1]}) > 10
         with monkeypatch.context() as patch:
