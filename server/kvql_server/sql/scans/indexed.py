@@ -321,7 +321,9 @@ class Rounds:
         return seen <= most or (seen <= most + 3 * SPARE_MAX and self._expected() <= SPARE_MAX)
 
     def _next_limit(self, limit: int) -> int:
-        likely = _ROUND_MIN + max(len(self.seen) // 4, 1.25 * self._expected())
+        expected = self._expected()
+        margin = min(_ROUND_MIN, 2 * expected + 1)  # a walk that only lacks a row or two needs little of it
+        likely = margin + max(len(self.seen) // 4, 1.25 * expected)
         return int(min(4 * limit, FOUND_MAX, likely))
 
     def advance(self, last: str | None) -> bool:
