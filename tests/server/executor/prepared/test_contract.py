@@ -16,9 +16,12 @@ import pytest
 from kvql_server.engines.disk.os_files import OsFile
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.executor import rules
+from kvql_server.request import running_request
+from kvql_server.serving import running
 from kvql_server.statements.prepared import plan_cache
 from kvql_server.statements.prepared.plan_cache import Statement
 from kvql_server.system.user_limits import Pace
+from msgspec.structs import force_setattr
 
 import kvql
 from kvql import errors
@@ -255,6 +258,16 @@ def test_a_read_only_transaction_cannot_write(start):
     assert refusal(client.write, "new") == "25006"
 
 
+@on(lambda path: path.isolation == "SERIALIZABLE" and path.client.namespace == "t")
+def test_a_read_only_transaction_can_write_only_to_temporary_tables(start):
+    _, client = start()
+    client.execute("CREATE TEMPORARY TABLE scratch (id int PRIMARY KEY)")
+    client.begin(" READ ONLY")
+    client.execute("INSERT INTO scratch VALUES (1)")
+    # The transaction itself would refuse a changed row, so match no rows to test the authorize stage alone.
+    assert refusal(client.execute, "UPDATE t SET v = 'new' WHERE id = 'missing'") == "25006"
+
+
 @in_transactions
 def test_a_savepoint_undoes_a_write(start):
     _, client = start()
@@ -467,6 +480,15 @@ def test_a_rule_applies_inside_with_and_to_dry_run_but_not_to_explain(start, ref
     client.set("old")
 
 
+@one_of_each_port
+def test_a_rule_applies_to_explain_analyze(start, refuse):
+    refuse(lambda statement: statement.writes)
+    store, client = start()
+    store.configure(savepoints_max=REFUSING)
+    assert is_denied(client.execute, "EXPLAIN ANALYZE UPDATE t SET v = 'new'")
+    assert client.get() == "old"
+
+
 @pytest.mark.parametrize("path", [Path(Served, Postgres), Path(Served, Postgres, "SERIALIZABLE")], ids=str)
 def test_a_rule_sees_the_values_for_a_table_on_the_search_path(start, refuse):
     def has_secret(statement):
@@ -541,6 +563,16 @@ def test_a_reloaded_limit_applies_to_a_statement_that_has_run_before(start, clau
         query()
     store.configure(expression_steps_max=15)
     assert [refusal(query) for _ in range(WARM)] == [errors.TOO_COMPLEX] * WARM
+
+
+@pytest.mark.parametrize("path", [Path(Served, Client), Path(Served, Redis)], ids=str)
+def test_a_server_tells_its_cached_statements_about_a_reload(start, refuse):
+    refuse(lambda statement: statement.writes)
+    store, client = start()
+    # ``store.configure`` renews the policy version itself, so call the function that a server runs after SIGHUP.
+    force_setattr(store.executor.settings, "savepoints_max", REFUSING)
+    running._pass_on(store.executor.settings, store.executor)
+    assert is_denied(client.set, "new")
 
 
 @on(lambda path: path.client in (Client, ByKeys, Postgres, Redis))
@@ -759,6 +791,34 @@ def test_a_refusal_is_audited_and_counted_once(start, refuse, caplog, writes):
     assert (fields["actor"], fields["result"], fields["what"]) == ("ann", "denied", client.namespace)
     assert "127.0.0.1" in fields["peer"]
     assert store.executor.sessions.figures.failures == {(client.kinds[writes], errors.PERMISSION_DENIED): 1}
+
+
+@pytest.mark.parametrize("path", [Path(Served, Client)], ids=str)
+def test_a_query_that_loses_its_privilege_is_audited_and_counted_once(start, caplog, monkeypatch):
+    store, client = start()
+    monkeypatch.setattr(running_request, "CHECK_S", 0)  # check the privileges before every page
+    # The result is too large for the connection's buffers, so the query is still running when REVOKE arrives.
+    cursor = client.connection.execute("SELECT repeat(v, 300), n FROM t, generate_series(1, 200000) AS n")
+    assert cursor.fetchone()
+    with caplog.at_level(logging.INFO, "kvql.audit"):
+        store.admin.execute("REVOKE READ, WRITE ON NAMESPACE t FROM ann")
+        with pytest.raises(kvql.Error) as raised:
+            cursor.fetchall()
+    assert raised.value.sqlstate == errors.PERMISSION_DENIED
+    denials = [one for one in caplog.records if one.name == "kvql.audit" and one.fields["result"] == "denied"]
+    assert [(one.message, one.fields["actor"]) for one in denials] == [("select", "ann")]
+    assert store.executor.sessions.figures.failures == {("select", errors.PERMISSION_DENIED): 1}
+
+
+@on_redis
+def test_a_successful_flushdb_is_audited(start, caplog):
+    _, client = start()
+    with caplog.at_level(logging.INFO, "kvql.audit"):
+        caplog.clear()
+        client.execute("FLUSHDB")
+    [entry] = [one for one in caplog.records if one.name == "kvql.audit"]
+    assert entry.message == "flushdb"
+    assert (entry.fields["actor"], entry.fields["result"], entry.fields["what"]) == ("ann", "ok", "main")
 
 
 @on(lambda path: path.isolation and path.client is not Postgres)
