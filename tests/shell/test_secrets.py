@@ -217,6 +217,51 @@ def test_an_invalid_line_of_a_file_is_not_quoted(run: Run, name: str, text: str)
 
 
 @pytest.mark.parametrize(
+    ("name", "text", "leak"),
+    [
+        ("a.yaml", "a: 0x7007", "7007"),
+        ("a.yaml", "a: 7007e3", "7007"),
+        ("a.yaml", "a: 7007_1", "7007"),
+        ("a.yaml", "a: 7007-01-02", "7007"),
+        ("a.yaml", "a: .NaN", ".NaN"),
+        ("a.yaml", f"a: !{MARK}!x", MARK),
+        ("a.yaml", f"a: @{MARK}", "@"),
+        ("a.yaml", f"a: |~{MARK}", "~"),
+        ("a.yaml", 'a: "\\§"', "§"),
+        ("a.yaml", "a: !x%e9y", "e9"),
+        ("a.yaml", "- {key: a, pin: 7007e3}", "7007"),
+        ("a.toml", "a = 7007_1", "7007"),
+        ("a.toml", "a = 7007-01-02", "7007"),
+        ("a.json", '{"a": 7007e3}', "7007"),
+        ("a.properties", f"a = \\u{MARK}", MARK),
+    ],
+)
+def test_a_value_in_a_settings_file_is_not_quoted(run: Run, name: str, text: str, leak: str) -> None:
+    Path(name).write_text(text)
+    options = "WITH (layout = 'members')" if name == "a.json" else ""
+    _, copied = run("copy", name, "./vault", "--replace")
+    assert "line 1" in copied or "read as strings: a" in copied
+    _, imported = run("./vault", "-c", f"IMPORT FROM '{name}' INTO main {options}")
+    assert leak not in copied + imported
+
+
+@pytest.mark.parametrize("files", [["bad.json"], ["good.json", "bad.json"]])
+def test_a_copy_does_not_quote_invalid_json(run: Run, files: list[str]) -> None:
+    Path("good.json").write_text('{"a": 1}')
+    Path("bad.json").write_text(f'{{"a": {MARK}}}')
+    _, said = run("copy", *files, "./vault")
+    assert "invalid JSON on line 1" in said and MARK not in said
+
+
+def test_a_value_that_does_not_fit_a_secret_table_is_not_quoted(run: Run) -> None:
+    run("./vault", "-c", "CREATE TABLE pins (id text PRIMARY KEY, pin integer) WITH (secret = TRUE)")
+    Path("a.yaml").write_text(f"- {{id: a, pin: {MARK}}}")
+    for words in (("copy", "a.yaml", "kvql+file:vault?ns=pins"), ("./vault", "-c", "IMPORT FROM 'a.yaml' INTO pins")):
+        code, said = run(*words)
+        assert code != 0 and "22P02" in said and MARK not in said
+
+
+@pytest.mark.parametrize(
     "words",
     [
         ("set", "db", MARK),

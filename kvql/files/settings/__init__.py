@@ -5,6 +5,9 @@ Start with ``rows`` for IMPORT and queries, or with ``writing`` for EXPORT. The 
 
 Libraries parse the files, and each format's module adds what their defaults lack: it quotes every string that it
 writes, and never changes a value without saying so. ``remarks`` collects these changes as notices.
+
+Notices and errors name lines and keys, but never quote a value. Any value may be a secret, and a reader doesn't know
+where it will be stored.
 """
 
 from __future__ import annotations

@@ -27,5 +27,5 @@ def remark_on_member(text: str, line: int, remarks: Remarks) -> None:
     with suppress(Error, ValueError, RecursionError):  # an invalid member is rejected later
         if text[0] in "[{":
             json.loads(text, object_pairs_hook=find_duplicates)
-        elif text[0] != '"' and (stored := as_json(field_value(text))) != text:  # nested numbers keep their spelling
-            remarks.add(RESPELT, f"{short(text)} becomes {short(stored)} (line {line})")
+        elif text[0] != '"' and as_json(field_value(text)) != text:  # nested numbers keep their spelling
+            remarks.add(RESPELT, f"line {line}")

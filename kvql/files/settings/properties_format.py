@@ -39,8 +39,9 @@ def read(text: str, remarks: Remarks) -> Iterator[Setting]:
                     remarks.add(_DROPPED, f"{short(element.key)} (line {line})")
                 yield Setting(line, element.key, as_json(element.value))
             line += element.source.count("\n")
-    except javaproperties.InvalidUEscapeError as e:
-        raise errors.error(errors.SYNTAX, f"line {line}: invalid escape {e.escape}", hint=_DOUBLE_IT) from None
+    except javaproperties.InvalidUEscapeError:
+        message = f"line {line}: invalid escape: \\u must be followed by four hexadecimal digits"
+        raise errors.error(errors.SYNTAX, message, hint=_DOUBLE_IT) from None
 
 
 def _check_continuations(text: str) -> None:

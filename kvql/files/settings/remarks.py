@@ -21,6 +21,8 @@ class Remarks:
 
     def add(self, kind: Notice, case: str) -> None:
         """Record a case, which will be listed after the message of ``kind``."""
+        if case in self._cases.get(kind, ()):  # one line can have several values
+            return
         self._counts[kind] += 1
         if self._counts[kind] <= _CASES_NAMED:
             self._cases.setdefault(kind, []).append(case)

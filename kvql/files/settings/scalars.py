@@ -30,7 +30,7 @@ def read_number(written: str, line: int, remarks: Remarks) -> str:
         e.hint = _IN_QUOTES
         raise in_line(line, e) from None
     if text != written:
-        remarks.add(RESPELT, f"{short(written)} becomes {short(text)} (line {line})")
+        remarks.add(RESPELT, f"line {line}")
     return text
 
 
@@ -38,7 +38,7 @@ def _number(written: str) -> int | Decimal:
     if len(written) > DECIMAL_DIGITS_MAX + len("-0."):
         raise too_many_digits()
     if written.lower().endswith(("inf", "nan")):
-        raise errors.error(errors.OVERFLOW, f"{written} cannot be represented as a JSON number")
+        raise errors.error(errors.OVERFLOW, "infinity and NaN cannot be represented as JSON numbers")
     if written.startswith(_PREFIXES):
         return int(written, 0)
     if set(written).isdisjoint(".eE"):

@@ -98,9 +98,8 @@ def _json(value: Any, path: str, depth: int, remarks: Remarks) -> str:
     if isinstance(value, list):
         return "[" + ", ".join([_json(one, f"{path}[{at}]", depth + 1, remarks) for at, one in enumerate(value)]) + "]"
     if isinstance(value, date | time):
-        text = as_json(value.isoformat().replace("+00:00", "Z"))
-        remarks.add(_TIMES, f"{short(path)} = {text}")
-        return text
+        remarks.add(_TIMES, short(path))
+        return as_json(value.isoformat().replace("+00:00", "Z"))
     return number_text(value) if isinstance(value, Decimal) else as_json(value)
 
 

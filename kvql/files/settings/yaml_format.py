@@ -51,6 +51,10 @@ _PLAIN_KEY: Final = re.compile(r"(?i)(?!(?:y|n|yes|no|on|off|true|false|null)\Z)
 _TEXTS: Final = Notice(
     "these values are strings in YAML 1.2, but not in YAML 1.1", "use true, false or a plain number, or add quotes"
 )
+_QUOTED_INPUT: Final = re.compile(
+    r""",? but (?:found|got) .*|(?:(?<=character)|(?<=handle)|(?<=decode byte)) (?!'\\t')(?:'.*'|".*"|0x\w+)"""
+)
+"""Matches the parts of the parser's messages that quote the file, except for a tab, which is hard to spot."""
 _UNDER_KEY: Final = "to read it as one value, put it under a key, such as items:"
 _KEYS: Final = Notice("these keys are converted to strings")
 
@@ -95,7 +99,8 @@ def _parse(text: str, remarks: Remarks) -> Iterator[Any]:
             line = _line(event)
             yield event
     except MarkedYAMLError as e:
-        message = f"line {e.problem_mark.line + 1}: invalid YAML: {e.problem}"
+        problem = _QUOTED_INPUT.sub("", e.problem)
+        message = f"line {e.problem_mark.line + 1}: invalid YAML at column {e.problem_mark.column + 1}: {problem}"
         if e.context_mark is not None:
             message += f", {e.context} on line {e.context_mark.line + 1}"
         raise errors.error(errors.SYNTAX, message) from None
@@ -205,7 +210,7 @@ class _Composer:
         is_plain = event.style is None and event.tag is None
         is_plain &= not _CODE.fullmatch(written)
         if is_plain and (_TYPED_IN_1_1.fullmatch(written) or (not self._detects_dates and _DATE.fullmatch(written))):
-            self._remarks.add(_TEXTS, f"{short(written)} (line {_line(event)})")
+            self._remarks.add(_TEXTS, f"line {_line(event)}")
         return as_json(_text(event))
 
     def _sequence(self, depth: int) -> _Node:

@@ -7,7 +7,7 @@ from typing import Any
 
 from kvql import ast
 from kvql.client import Client, connect
-from kvql.errors import KEY_EXISTS, Error
+from kvql.errors import KEY_EXISTS, SYNTAX, Error
 from kvql.files import formats
 from kvql.files.definitions import creation
 from kvql.files.definitions.model import Definition
@@ -15,6 +15,7 @@ from kvql.files.host import namespaces
 from kvql.files.importing import import_keyed
 from kvql.files.source import Source
 from kvql.files.text import preview
+from kvql.language.namespace_options import SECRET
 from kvql.protocol import phrases
 from kvql.values import Json
 from kvql.values.json_text import is_object
@@ -35,6 +36,9 @@ def load(path: str, memory: Client, target: Client | None, output: Output) -> No
         memory.namespace = target.namespace
     # with the target's columns, the rows get the keys, types and defaults that they will have there
     room = _options(keys="text", max_value_bytes=LARGE_VALUE_BYTES_MAX)
+    is_secret = SECRET in table.options
+    if is_secret:  # otherwise errors would quote the values that don't fit their columns
+        room += _options(secret=True)
     creation.create(memory, table, room, checks=False)
     try:
         with (
@@ -44,6 +48,8 @@ def load(path: str, memory: Client, target: Client | None, output: Output) -> No
         ):
             report = import_keyed(host, _statement(path, source))
     except Error as e:
+        if is_secret and e.sqlstate == SYNTAX and (cause := e.facts.get("cause")):  # it quotes the file
+            e.message = e.message.removesuffix(f": {cause}")
         e.message = phrases.with_path(e.message, path)
         if e.sqlstate == KEY_EXISTS:  # the hint of IMPORT names ON CONFLICT
             e.hint = "remove one of the duplicates from the file"
@@ -60,7 +66,7 @@ def merge(path: str, memory: Client, output: Output) -> None:
         raise Misuse(f"{memory.namespace} is a table; files can only be merged into a namespace without columns")
     earlier = {row[0]: row[1] for row in memory.run(ast.ShowData()).rows}
     with connect(config.MEMORY) as overlay:
-        load(path, overlay, None, output)
+        load(path, overlay, memory, output)
         for key, value, *_ in overlay.run(ast.ShowData()).rows:
             if is_object(value) and is_object(earlier.get(key)):
                 value = Json.dump(_merged(earlier[key].load(), value.load()))

@@ -45,19 +45,19 @@ def test_what_older_yaml_reads_differently_is_named(load):
     done = load("a: no\nb: {200: 22:22}\n", name="a.yaml")
     assert done.values == ["no", {"200": "22:22"}]
     assert (
-        "no (line 1), 22:22 (line 2)" in done.notices
+        "not in YAML 1.1: line 1, line 2" in done.notices
         and "these keys are converted to strings: 200 (line 2)" in done.notices
     )
 
 
 @pytest.mark.parametrize(("name", "content", "value", "named"), [
-    ("a.yaml", "a:\n- 0o7\n- 1e3", [7, 1000], "0o7 becomes 7 (line 2), 1e3 becomes 1000.0 (line 3)"),
-    ("a.toml", "a = [\n[0o17], 1_000]", [[15], 1000], "0o17 becomes 15 (line 2), 1_000 becomes 1000 (line 2)"),
+    ("a.yaml", "a:\n- 0o7\n- 1e3", [7, 1000], "not stored exactly as written: line 2, line 3"),
+    ("a.toml", "a = [\n[0o17], 1_000]", [[15], 1000], "not stored exactly as written: line 2"),
     ("a.toml", "a.b = 2026-01-05 09:00:00Z", {"b": "2026-01-05T09:00:00Z"}, "are read as strings: a.b"),
     ("a.properties", "a=C:\\data", "C:data", "dropped, as in Java: a (line 1)"),
     ("a.properties", "\na title: b", "title: b", "read as settings: a (line 2)"),
     ("a.json", '{"a": {"b": 1, "b": 2}}', {"b": 2}, "last value of each duplicate key is kept: b"),
-    ("a.json", '{"a": 1e3}', 1000, "1e3 becomes 1000"),
+    ("a.json", '{"a": 1e3}', 1000, "not stored exactly as written: line 1"),
 ])  # fmt: skip
 def test_a_change_is_named(load, name, content, value, named):
     with pytest.warns(ResultWarning):
@@ -88,7 +88,7 @@ WRONG = [
     ("properties", "a=" + "b\\\n" * 3000, "54001 line 1"),
     ("toml", "a=1\na=2\n", "42601 line 2: invalid TOML: cannot overwrite a value"),
     ("toml", "a=1\nb=007", "42601 line 2"),
-    ("toml", "a=1\nb={c=-inf}", "22003 line 2: -inf cannot be represented as a JSON number"),
+    ("toml", "a=1\nb={c=-inf}", "22003 line 2: infinity and NaN cannot be represented as JSON numbers"),
     ("toml", "a=1e999999999", "22003 line 1"),
     ("toml", "a=" + "1" * 5000, "22003"),
     ("toml", "a." * 200 + "a=1", "54001 line 1"),
@@ -99,6 +99,8 @@ WRONG = [
     ("yaml", "- a", "22023 line 1: the YAML list contains single values instead of records"),
     ("yaml", "- a: 1\n---\n- a: 2", "22023 line 3: multiple YAML documents"),
     ("yaml", "a: 1\nb: c: d", "42601 line 2"),
+    ("yaml", "a:\n\tb: 1", "42601 line 2: invalid YAML at column 1: found character '\\t'"),
+    ("yaml", "a: [1 }", "42601 line 1: invalid YAML at column 7: expected ',' or ']', while parsing"),
     ("yaml", "a: \x01", "42601 line 1"),
     ("yaml", 'a: "\\UFFFFFFFF"', "42601"),
     ("yaml", "%YAML 1.9\n---\na: 1", "42601"),
