@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 LISTING: Final[Any] = Prepared(lambda: pb.Request(namespaces=pb.NamespacesCommand(secret=True)))
 """A statement that returns the names of the secret namespaces."""
+_TIMEOUT_S: Final = 5.0
 _MAKES_SECRET: Final = re.compile(
     r"""\b(?:NAMESPACE|TABLE)\s+(?:IF\s+NOT\s+EXISTS\s+)?"?([\w.]+)[^;]*?\bsecret\s*=\s*true""", re.IGNORECASE
 )
@@ -42,7 +43,14 @@ def namespaces(client: Client) -> set[str]:
     if client.foreign is not None:
         return set()
     with client.sibling() as other:
-        return {name for (name,) in other.run(LISTING).rows}
+        return list_namespaces(other)
+
+
+def list_namespaces(client: Client) -> set[str]:
+    """Return the secret namespaces, using a connection that has no open transaction."""
+    if client.foreign is not None:
+        return set()
+    return {name for (name,) in client.run(LISTING, timeout=_TIMEOUT_S).rows}
 
 
 def made_secret(text: str) -> list[str]:
@@ -54,13 +62,18 @@ def _words(text: str) -> set[str]:
     return set(_WORD.findall(text.lower()))
 
 
-def may_concern(text: str, in_use: str | None, secret: Collection[str]) -> bool:
-    """Return whether a text may be about one of these namespaces. It needn't be a valid statement."""
+def may_concern(text: str, in_use: str | None, secret: Collection[str] | None) -> bool:
+    """Return whether a text may be about one of these namespaces. It needn't be a valid statement.
+
+    Pass None if the server couldn't be asked. Any namespace may then be secret.
+    """
+    if secret is None:
+        return True
     named = _words(text)
     return bool(made_secret(text)) or in_use in secret or any(_words(name) <= named for name in secret)
 
 
-def has_values(text: str, in_use: str | None, secret: Collection[str]) -> bool:
+def has_values(text: str, in_use: str | None, secret: Collection[str] | None) -> bool:
     """Return whether a statement may contain values of one of these namespaces."""
     return may_concern(text, in_use, secret) and without_values(text) != text
 

@@ -288,6 +288,43 @@ def test_the_prompt_does_not_repeat_typed_values(run: Run) -> None:
     assert "-- UPSERT a (hidden);" in script and "\nPUT c visible;" in script
 
 
+@pytest.mark.long
+def test_the_prompt_keeps_secrets_while_the_server_is_down(run: Run, server: Server) -> None:
+    with server.connect("tokens") as connection:
+        connection.executescript("CREATE NAMESPACE tokens WITH (secret = TRUE); CREATE NAMESPACE plain")
+    shell = prompt(Access(Target(f"{server.url}/tokens"), "admin", PASSWORDS["admin"], str(server.ca)))
+    with closing(shell.session):
+        for entry in (f"PUT a {MARK}", "USE plain", "PUT b visible", f"USE tokens; PUT c {MARK}; GET missing"):
+            type_entry(shell, entry)
+        server.kill()
+        said = type_entry(shell, "\\save s.kvql") + type_entry(shell, f"PUT d {MARK} {MARK}")
+    script = Path("s.kvql").read_text()
+    assert MARK not in said + script
+    assert "-- PUT a (hidden);" in script and "\nPUT b visible;" in script and "-- PUT c (hidden);" in script
+
+
+def test_a_script_keeps_the_secrets_of_a_dropped_namespace(run: Run) -> None:
+    shell = prompt(Access(Target("./vault")))
+    with closing(shell.session):
+        for entry in (f"PUT a {MARK}", "USE plain", "DROP NAMESPACE main", "\\save s.kvql"):
+            type_entry(shell, entry)
+    assert "-- PUT a (hidden);" in Path("s.kvql").read_text()
+
+
+@pytest.mark.long
+def test_the_history_file_keeps_secrets_while_the_server_is_down(run: Run, server: Server) -> None:
+    with server.connect("tokens") as connection, closing(
+        Access(Target(f"{server.url}/tokens"), "admin", PASSWORDS["admin"], str(server.ca)).connect()
+    ) as client:
+        names = ServerNames(client.sibling, lambda: "tokens")
+        assert names.censored("PUT a visible") == "PUT a visible"
+        connection.executescript("CREATE NAMESPACE tokens WITH (secret = TRUE)")
+        server.kill()
+        names.forget()
+        assert names.censored(f"PUT b {MARK}") == "-- PUT b (hidden)"
+        names.close()
+
+
 def test_an_import_into_a_plain_namespace_is_refused(run: Run) -> None:
     assert run("./vault", "-c", "EXPORT TO 'vault.kvql'")[0] == 0
     statement = "IMPORT FROM 'vault.kvql' INTO plain"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -45,15 +46,16 @@ def save(log: SessionLog, session: Session, output: Output, path: str) -> None:
     """Write the script, and warn about anything that it can't repeat. A failed write leaves the old file intact."""
     client = session.client
     log.observe(client.transaction_state)
-    entries = [*_setup(log, session), *_mark_undone(log.committed)]
-    secret = {name for entry in entries for name in secrets.made_secret(entry.text)}
-    try:
+    setup = list(_setup(log, session))
+    entries = [*setup, *_mark_undone(log.committed)]
+    secret = log.secret | {name for entry in entries for name in secrets.made_secret(entry.text)}
+    checked = len(setup) + log.checked
+    with suppress(Error):  # you must be able to save your work while the server is down
         secret |= secrets.namespaces(client)
-    except Error:  # you must be able to save your work while the server is down
-        output.warning("could not find out which namespaces are secret, so the script may contain their values")
-    script = _Script(path, _password_variables(log), secret)
-    for entry in entries:
-        script.add(entry)
+        checked = len(entries)
+    script = _Script(path, _password_variables(log))
+    for position, entry in enumerate(entries):
+        script.add(entry, secret if position < checked else None)
     destination = Destination(Host(client), ast.Literal(path))
     # newline="" keeps the line breaks inside strings as they are
     with destination.draft(is_text=True) as draft, open(draft, "w", encoding="utf-8", newline="") as file:
@@ -150,21 +152,21 @@ def _names_history(statement: ast.Statement) -> bool:
 class _Script:
     """Collects the lines of a script that will be saved at ``path``."""
 
-    def __init__(self, path: str, password_variables: set[str | int], secret: set[str]) -> None:
+    def __init__(self, path: str, password_variables: set[str | int]) -> None:
         self.lines: list[str] = []
         self.warnings: list[str] = []
         self.count = 0
         self._folder = script_folder(path)
         self._path = path
         self._password_variables = password_variables
-        self._secret = secret
         self._rules = "kvql"
 
-    def add(self, entry: LoggedStatement) -> None:
+    def add(self, entry: LoggedStatement, secret: set[str] | None) -> None:
+        """Add a statement. ``secret`` names the secret namespaces, or is None if they are unknown."""
         statement = entry.statement
         if (hidden := _without_password(statement, self._password_variables)) is not None:
             self._comment_out(unparse(hidden), _HAS_PASSWORD)
-        elif secrets.has_values(entry.text, entry.namespace, self._secret):
+        elif secrets.has_values(entry.text, entry.namespace, secret):
             lines = secrets.without_values(entry.text).splitlines()
             self._comment_out("\n".join([line.removeprefix("-- ") for line in lines]), _HAS_SECRET)
         elif entry.problem is not None:
@@ -172,7 +174,7 @@ class _Script:
         elif _names_history(statement):
             self._comment_out(entry.text, _NAMES_HISTORY)
             if isinstance(statement, ast.Let):  # later statements need the variable
-                self.add(entry.as_constant())
+                self.add(entry.as_constant(), secret)
             elif isinstance(statement, ast.Restore | ast.RestoreRevision | ast.RestoreNamespace):
                 self._warn("the script may repeat changes that you undid; remove those statements before you run it")
         else:

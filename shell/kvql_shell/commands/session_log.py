@@ -6,16 +6,19 @@ A statement is added when it succeeds, and removed again if its transaction or s
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
 from kvql.printer import unparse
+from kvql_shell import secrets
 from kvql_shell.commands.undo_list import UndoList, may_have_committed
+from kvql_shell.interrupt import Interrupt
 from kvql_shell.scripts import script
 
 if TYPE_CHECKING:
+    from kvql.client import Client
     from kvql.parser import Parsed
     from kvql.result import Result
     from kvql.scripts.in_flight import Flight
@@ -65,6 +68,10 @@ class SessionLog:
         """The variables that were given as a password, even to a statement that failed."""
         self.has_discarded_inserts = False
         """Whether rolled-back statements may have used up numbers from sequences."""
+        self.secret: set[str] = set()
+        """The namespaces that were found to be secret at any time during the session."""
+        self.checked = 0
+        """How many of the committed statements ``secret`` covers. Later ones may have used other secret namespaces."""
         self._savepoints: list[tuple[str, int]] = []
         """The name of each savepoint, with the length that ``uncommitted`` had after it."""
 
@@ -107,6 +114,7 @@ class SessionLog:
         """Leave out the committed statements from this position on, except for those that only set up the session."""
         undone = self.committed[start:]
         del self.committed[start:]
+        self.checked = min(self.checked, start)
         for entry in undone:
             if isinstance(entry.statement, ast.Let):
                 self.committed.append(entry.as_constant())
@@ -114,6 +122,15 @@ class SessionLog:
                 self.committed.append(entry)
             elif not isinstance(entry.statement, ast.RestoreRevision):  # without it, its change counts again
                 self.committed.append(replace(entry, problem=UNDONE))
+
+    def note_secrets(self, client: Client) -> None:
+        """If new statements have values, ask which namespaces are secret. The server may be down later."""
+        if client.transaction_state != "none":
+            return
+        with suppress(errors.Error), Interrupt(client.cancel):
+            if any(secrets.has_values(entry.text, entry.namespace, None) for entry in self.committed[self.checked :]):
+                self.secret |= secrets.list_namespaces(client)
+            self.checked = len(self.committed)
 
     def _find_savepoint(self, name: str) -> int | None:
         positions = [position for position, (known, _) in enumerate(self._savepoints) if known == name]
@@ -152,7 +169,10 @@ class LoggingRunner(script.Runner):
     def run(self, text: script.Text, start: Position | None = None) -> script.Outcome:
         self.log.observe(self.client.transaction_state)
         if text.name is None:
-            return super().run(text, start)
+            outcome = super().run(text, start)
+            if not outcome.ended:  # after a lost connection, asking would only delay the prompt
+                self.log.note_secrets(self.client)
+            return outcome
         entry = LoggedStatement.of(ast.SourceFile(ast.Literal(text.name)))
         with self._recording(entry):
             outcome = super().run(text, start)

@@ -68,10 +68,8 @@ class ServerNames:
         self._newest_keys = ("", "")
         """The namespace and the prefix for which keys were last requested."""
         self._kinds: set[type] = set()
-        self._secret: list[str] | None = None
-        """The last known secret namespaces."""
         self._made_secret: set[str] = set()
-        """Those that the user has declared, which the other connection doesn't see before they are committed."""
+        """The namespaces that the user has made secret. The other connection doesn't see that before the commit."""
         self._thread: ThreadPoolExecutor | None = None
 
     def namespaces(self) -> list[str]:
@@ -85,10 +83,8 @@ class ServerNames:
         if hidden == entry:
             return entry
         answer = self._get(("", "secret"), secrets.LISTING, lambda rows: [_first_column(rows)], _FIRST_WAIT_S)
-        self._secret = answer[0] if answer else self._secret
-        if self._secret is None:  # if in doubt, hide them
-            return hidden
-        return hidden if secrets.may_concern(entry, self._namespace(), {*self._secret, *self._made_secret}) else entry
+        secret = {*answer[0], *self._made_secret} if answer else None
+        return hidden if secrets.may_concern(entry, self._namespace(), secret) else entry
 
     def kind(self, name: str) -> str:
         """Return ``table``, ``view`` or ``namespace``."""

@@ -365,13 +365,15 @@ class Runner(runner.Runner):
         from kvql.values.differences import HIDDEN
         from kvql_shell import secrets
 
+        secret = None
         with suppress(Error):  # the syntax error matters more than a broken connection
-            if secrets.may_concern(source, self.client.namespace, secrets.namespaces(self.client)):
-                error.message = f"syntax error at or near {HIDDEN}"
-                error.hint = "the statement is not shown, because it may contain secret values"
-                if error.facts.get("is_translated") and (meant := error.facts.get("suggestion")):
-                    error.hint += f"; did you mean {meant.split()[0]}?"
-                error.about(is_secret=True, suggestion=None)
+            secret = secrets.namespaces(self.client)
+        if secrets.may_concern(source, self.client.namespace, secret):
+            error.message = f"syntax error at or near {HIDDEN}"
+            error.hint = "the statement is not shown, because it may contain secret values"
+            if error.facts.get("is_translated") and (meant := error.facts.get("suggestion")):
+                error.hint += f"; did you mean {meant.split()[0]}?"
+            error.about(is_secret=True, suggestion=None)
 
     def _naming(self, statement: ast.Statement | None) -> Naming | None:
         if self.ask is None:
