@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import io
 import json
+import os
+import signal
+import threading
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -21,7 +24,7 @@ from kvql_shell.session import Access
 
 import kvql
 from kvql.client import connect
-from tests.servers import PASSWORDS, Server
+from tests.servers import PASSWORDS, Server, wait_until
 from tests.shell.commands.test_diff import typed as type_entry
 from tests.shell.commands.test_undo import prompt
 
@@ -171,6 +174,27 @@ def test_a_table_of_events_hides_the_values() -> None:
     assert str(Change("(hidden)", "(hidden)")) == "(hidden) → (hidden)"
 
 
+def test_a_running_watch_hides_the_values_once_its_namespace_is_secret(run: Run) -> None:
+    shell = prompt(Access(Target("./vault")))
+    out = shell.output.out
+    with closing(shell.session), kvql.connect("./vault", autocommit=True) as other:
+
+        def write() -> None:
+            wait_until(lambda: " LIVE " in out.getvalue())
+            other.executescript("USE plain; PUT earlier visible")
+            wait_until(lambda: " earlier " in out.getvalue())
+            other.executescript(f"ALTER NAMESPACE plain SET (secret = TRUE); PUT later {MARK}")
+            wait_until(lambda: " later " in out.getvalue())
+            os.kill(os.getpid(), signal.SIGINT)
+
+        writer = threading.Thread(target=write)
+        writer.start()
+        shell.run("WATCH plain WITH INITIAL")
+        writer.join()
+    said = out.getvalue()
+    assert "visible" in said and "(hidden)" in said and MARK not in said
+
+
 @pytest.mark.parametrize(
     ("typed", "saved"),
     [
@@ -313,9 +337,12 @@ def test_a_script_keeps_the_secrets_of_a_dropped_namespace(run: Run) -> None:
 
 @pytest.mark.long
 def test_the_history_file_keeps_secrets_while_the_server_is_down(run: Run, server: Server) -> None:
-    with server.connect("tokens") as connection, closing(
-        Access(Target(f"{server.url}/tokens"), "admin", PASSWORDS["admin"], str(server.ca)).connect()
-    ) as client:
+    with (
+        server.connect("tokens") as connection,
+        closing(
+            Access(Target(f"{server.url}/tokens"), "admin", PASSWORDS["admin"], str(server.ca)).connect()
+        ) as client,
+    ):
         names = ServerNames(client.sibling, lambda: "tokens")
         assert names.censored("PUT a visible") == "PUT a visible"
         connection.executescript("CREATE NAMESPACE tokens WITH (secret = TRUE)")

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from kvql_server.executor import change_counts as change_counts
     from kvql_server.executor import read_lag as read_lag
     from kvql_server.executor import schema_hooks as schema_hooks
-    from kvql_server.executor import secrets as secrets
     from kvql_server.executor import statement_audit as statement_audit
     from kvql_server.executor.commands import explain_dry_run as explain_dry_run
     from kvql_server.executor.commands import popping as popping
@@ -42,6 +41,7 @@ if TYPE_CHECKING:
     from kvql_server.request import feature_detection as feature_detection
     from kvql_server.request import idempotency as idempotency
     from kvql_server.request import lock_modes as lock_modes
+    from kvql_server.request import secrets as secrets
     from kvql_server.request import time_slices as time_slices
     from kvql_server.request.distributed_locks import coordinator as coordinator
     from kvql_server.sql import resolving as resolving
@@ -84,7 +84,6 @@ PACKAGES: Final = {
     "statement_locks": "kvql_server.executor.locking",
     "explain_dry_run": "kvql_server.executor.commands",
     "schema_hooks": "kvql_server.executor",
-    "secrets": "kvql_server.executor",
     "statement_audit": "kvql_server.executor",
     "budget_queue": "kvql_server.executor.limits",
     "cache_lookup": "kvql_server.executor.prepared",
@@ -96,6 +95,7 @@ PACKAGES: Final = {
     "feature_detection": "kvql_server.request",
     "idempotency": "kvql_server.request",
     "lock_modes": "kvql_server.request",
+    "secrets": "kvql_server.request",
     "time_slices": "kvql_server.request",
     "coordinator": "kvql_server.request.distributed_locks",
     "type_inference": "kvql_server.sql",

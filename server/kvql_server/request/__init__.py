@@ -9,5 +9,6 @@ Start with ``context``, which defines ``Call``: the request, the user and the st
 - ``locks`` is the lock manager, and ``distributed_locks`` extends it to all the servers of a store.
 - ``scheduler`` and ``time_slices`` keep long requests from holding up short ones.
 - ``pages`` streams the rows of a large result.
+- ``secrets`` keeps the values of secret namespaces out of messages, and logs who has read them.
 - ``idempotency`` stores results by idempotency key, so that a request that is sent twice only runs once.
 """

@@ -33,7 +33,7 @@ class Names:
         """The opened namespaces that can have heads, which a result must not show as they are."""
         self.secrets: dict[str, dict[str, None]] = {}
         """The secret namespaces that the transaction has opened, each with the keys whose values were read, and which
-        the audit log doesn't have yet (``executor.secrets``)."""
+        the audit log doesn't have yet (``request.secrets``)."""
 
     def open(self, namespace: str, storage: str, reach: Reach | None) -> None:
         self.opened[namespace] = reach

@@ -8,7 +8,6 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TextIO, cast
 
 from kvql import ast, errors
@@ -224,9 +223,14 @@ class Output:
         self.notice(formulas.notice())
 
     def events(
-        self, result: Result, interrupted: Callable[[], object], naming: Naming | None = None, *, hides: bool = False
+        self,
+        result: Result,
+        interrupted: Callable[[], object],
+        naming: Naming | None = None,
+        *,
+        hides: Callable[[], bool] = lambda: False,
     ) -> None:
-        """Write the events of a WATCH as they arrive. ``hides`` is for a secret namespace.
+        """Write the events of a WATCH as they arrive. Before each page, ``hides`` says if its values are secret.
 
         If the watch is cancelled, raise its error. But if ``interrupted`` returns true, the user has ended the watch,
         and this is no error.
@@ -245,7 +249,7 @@ class Output:
         names = [column.name for column in result.columns]
         live = Live(self.form, names, self.stream(), self.style, columns, row_columns)
         try:
-            live.write(map(partial(without_values, names), pages(result.rows)) if hides else pages(result.rows))
+            live.write(without_values(names, page) if hides() else page for page in pages(result.rows))
         except Error as e:
             if e.sqlstate != errors.CANCELLED or not interrupted():
                 raise

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, closing, nullcontext, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
@@ -345,20 +345,23 @@ class Runner(runner.Runner):
     def answer(self, statement: ast.Statement | None, result: Result) -> None:
         if isinstance(statement, ast.Watch):
             self.progress.clear()
-            hides = self.output.form in (*PEOPLE, Format.MARKDOWN) and self._is_secret(statement.namespace)
-            self.output.events(result, lambda: self.interrupt.count, self._naming(statement), hides=hides)
+            self._show_events(statement, result)
         elif result.columns is not None or result.notices or self.output.messages:
             self.progress.clear()
             outside = self.client.transaction_state == "none"
             self.output.result(statement, result, self._watched, may_stop=outside, naming=self._naming(statement))
             self._fail_in_doubt()
 
-    def _is_secret(self, namespace: ast.Name | None) -> bool:
+    def _show_events(self, statement: ast.Watch, result: Result) -> None:
         from kvql_shell import secrets
 
-        name = self.client.namespace if namespace is None else namespace.text
-        # a search path may complete the name
-        return any(name in (one, one.rpartition(".")[2]) for one in secrets.namespaces(self.client))
+        naming = self._naming(statement)
+        if self.output.form not in (*PEOPLE, Format.MARKDOWN):
+            self.output.events(result, lambda: self.interrupt.count, naming)
+            return
+        name = self.client.namespace if statement.namespace is None else statement.namespace.text
+        with closing(secrets.WatchedNamespace(self.client, name)) as watched:
+            self.output.events(result, lambda: self.interrupt.count, naming, hides=watched.is_secret)
 
     def _censor_syntax_error(self, error: Error, source: str) -> None:
         """Keep a statement that the server has never seen out of its error, if it may have secret values."""

@@ -19,7 +19,7 @@ import asyncio
 import contextlib
 import time
 from bisect import bisect_left
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -30,6 +30,7 @@ from kvql_server.engines import base, peers
 from kvql_server.engines.base import Page, Snapshot
 from kvql_server.model.history_horizon import Horizon
 from kvql_server.model.permitted_key_ranges import Reach
+from kvql_server.request import secrets
 from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
 from kvql_server.request.pages import Pages
@@ -94,10 +95,6 @@ class Watcher:
         self._record = record
         self._storage = self._storage_of(record)
         self._since = since
-        self.on_keys: Callable[[list[str]], None] | None = None
-        """For a secret namespace, gets the keys of all events that are sent."""
-        self.censor: Callable[[Error], None] | None = None
-        """As ``Pages.censor``. Some front ends read the events from here."""
         self._altered: altered_rows.AlteredRows | None = None
         """The rest of a commit that has changed columns, if ``_batch`` has only a part of it."""
         self._altered_until = position.revision - bool(position.after_key and snapshot is None)
@@ -155,7 +152,7 @@ class Watcher:
             shown = await self._changes()
             if shown is None and time.monotonic() - self._checked_at > CHECK_S:
                 await self._check()
-            return shown if self.on_keys is None else self._audited(shown)
+            return self._audited(shown)
         except base.Compacted as e:
             await self._check()  # PURGE deletes the history, too
             message = str(e).replace(self._storage, self.namespace)
@@ -165,15 +162,18 @@ class Watcher:
         except base.EngineError as e:
             raise engine_error(e) from e
         except Error as e:
-            if self.censor is not None:
-                self.censor(e)
+            if self._call.request.watch.HasField("where"):  # it may have failed on a value that has just become secret
+                with contextlib.suppress(Error, base.EngineError):
+                    await self._check()
+            if self._record.is_secret:
+                secrets.censor([self.namespace], e)
             raise placed(e, sql_context(self._call).places) from None
 
     def _audited(self, shown: Shown | None) -> Shown | None:
-        if self.on_keys is not None and shown is not None:
+        if shown is not None and self._record.is_secret:
             rows: Any = shown.rows
             keys = rows.keys if isinstance(rows, events.InitialPairs) else [row[2] for row in rows]
-            self.on_keys([key for key in dict.fromkeys(keys) if key is not None])
+            secrets.log_keys(self._call, self.namespace, [key for key in dict.fromkeys(keys) if key is not None])
         return shown
 
     async def _begin(self) -> Shown:

@@ -1,7 +1,8 @@
 """Keep the values of secret namespaces out of errors, notices and previews, and log who has read them.
 
 A transaction notes each secret namespace that it opens (``Names.secrets``). The fast paths decline such statements, so
-all of them come through ``lifecycle.attempt``, which calls this module.
+all of them come through ``lifecycle.attempt``, which calls this module. A running watch calls it too, because its
+namespace can become secret later.
 
 Hundreds of messages can quote a value, or something computed from one. So this module doesn't look for values. It
 replaces every message whose code says that it may be about one. SHOW DIFF and DESCRIBE hide their own values.
@@ -67,10 +68,11 @@ def _why(used: list[str]) -> str:
 def censor_error(transaction: Transaction, call: Call, error: Error) -> None:
     used = _in_use(transaction, call)
     if used and call.request.WhichOneof("command") not in _WITHOUT_VALUES:
-        _censor(used, error)
+        censor(used, error)
 
 
-def _censor(used: list[str], error: Error) -> None:
+def censor(used: list[str], error: Error) -> None:
+    """Remove anything from an error that could quote a value of these secret namespaces."""
     error.about(is_secret=True)
     facts = error.facts
     if facts.get("has_no_values") or facts.get("setting") or error.reason == Reason.KEY_EXISTS:
@@ -101,17 +103,11 @@ def censor_result(transaction: Transaction, call: Call, result: Result) -> None:
     for error in result.errors:
         censor_error(transaction, call, error)
     if isinstance(rows, Pages):
-        rows.censor = partial(_censor, used)
+        rows.censor = partial(censor, used)
     if command not in _WITHOUT_VALUES and command not in _WITH_OWN_NOTICES:
         _censor_notices(used, result)
     if call.request.mode == pb.MODE_DRY_RUN:
         _censor_preview(used, result)
-    elif command == "watch":
-        from kvql_server.statements.watching.watcher import Watching  # it imports asyncio
-
-        if isinstance(rows, Watching):
-            rows.watcher.on_keys = partial(_log_keys, call, used[0])
-            rows.watcher.censor = rows.censor
 
 
 def _censor_notices(used: list[str], result: Result) -> None:
@@ -170,11 +166,11 @@ def log_reads(call: Call) -> None:
     """Log the keys whose values a statement has read since the last call."""
     for namespace, keys in (call.work.secrets or {}).items():
         if call.request.mode != pb.MODE_DRY_RUN:
-            _log_keys(call, namespace, list(keys))
+            log_keys(call, namespace, list(keys))
         keys.clear()
 
 
-def _log_keys(call: Call, namespace: str, keys: list[str]) -> None:
+def log_keys(call: Call, namespace: str, keys: list[str]) -> None:
     if call.lane.peer is None or not keys:  # an embedded store has no audit log
         return
     names = [*map(quote, keys[:SECRET_READS_MAX])]
