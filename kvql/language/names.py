@@ -161,6 +161,7 @@ def is_metadata(parts: Sequence[str]) -> bool:
 
 _SHOWN_MAX: Final = 130
 """The maximum number of characters of a name in an error message. It leaves room for two namespace names."""
+_SHORT_WORD_MAX: Final = 5
 _LISTED_MAX: Final = 30
 
 
@@ -227,6 +228,23 @@ def likely_meant(name: str, known: Iterable[str]) -> str | None:
     from difflib import get_close_matches
 
     return next((candidates[one] for one in get_close_matches(typed, long, 1, 0.85)), None)
+
+
+def is_clear_slip(name: str, known: str) -> bool:
+    """Return whether ``name`` is so surely a typing error for ``known`` that it shouldn't be accepted as a new name.
+
+    Many slips give another ordinary name, and those don't count: a different first or last letter (``hosts`` and
+    ``posts``, ``user`` and ``users``), or a changed letter in a short word (``roles`` and ``rules``).
+    """
+    typed = name.lower()
+    meant = known.lower()
+    if not is_slip(typed, meant):
+        return False
+    if sorted(typed) == sorted(meant):  # two letters were swapped, or only the case differs
+        return True
+    if typed[0] != meant[0] or typed[-1] != meant[-1]:
+        return False
+    return len(typed) != len(meant) or len(meant) > _SHORT_WORD_MAX
 
 
 def _are_series(one: str, other: str) -> bool:

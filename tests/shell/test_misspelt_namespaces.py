@@ -1,9 +1,13 @@
-"""A write that creates a namespace says if its name resembles an existing one. The golden scripts have more cases."""
+"""A write that would create a namespace is refused if the name is a typo, and gets a notice if it is only similar.
+
+The golden scripts have more cases.
+"""
 
 from __future__ import annotations
 
 import pytest
 
+from kvql import Error, connect
 from kvql.language.names import likely_meant
 
 KNOWN = ["customers", "logs_2026", "orders_eu", "salesJan", "users", "shard_a", "order_items"]
@@ -20,6 +24,51 @@ KNOWN = ["customers", "logs_2026", "orders_eu", "salesJan", "users", "shard_a", 
 )
 def test_which_names_are_similar(name, meant):
     assert likely_meant(name, KNOWN) == meant
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        *[f"INSERT INTO {name} VALUES ('a', 1)" for name in ("flgas", "flasg", "flgs", "flaggs", "Flags", "settongs")],
+        "INSERT INTO flgas SELECT key, value FROM main",
+        "INSERT INTO flgas VALUES ('a', 1) ON CONFLICT DO NOTHING",
+        "INSERT INTO MEMBERS OF flgas (key, key.type, member) VALUES ('a', 'SET', 'b')",
+        "COPY KEY a INTO flgas",
+    ],
+)
+def test_a_typo_creates_no_namespace(statement):
+    with connect(":memory:", autocommit=True) as connection:
+        connection.executescript("CREATE NAMESPACE flags; CREATE NAMESPACE settings; PUT a 1")
+        with pytest.raises(Error, match=r"did you mean (flags|settings)") as failure:
+            connection.execute(statement)
+        assert failure.value.sqlstate == "3F000"
+        assert len(connection.execute("SHOW NAMESPACES").fetchall()) == 3
+        connection.execute(failure.value.hint.partition(", run ")[2])
+        connection.execute(statement)
+
+
+def test_a_typo_in_a_batch_creates_no_namespace():
+    with connect(":memory:", autocommit=True) as connection:
+        connection.execute("CREATE NAMESPACE flags")
+        with pytest.raises(Error, match="did you mean flags"):
+            connection.executemany("INSERT INTO flgas VALUES (?, ?)", [(f"k{n}", n) for n in range(50)])
+
+
+@pytest.mark.parametrize(
+    "names",
+    ["orders orders2", "user users", "users user", "a b", "hosts posts", "logs blogs", "roles rules", "stagea stageb"],
+)
+def test_a_similar_name_is_created(names):
+    with connect(":memory:", autocommit=True) as connection:
+        for name in names.split():
+            connection.execute(f"INSERT INTO {name} VALUES ('a', 1)")
+
+
+@pytest.mark.parametrize("write", ["PUT a 1", "INSERT INTO flgas VALUES ('a', 1)"])
+def test_the_namespace_in_use_can_have_any_name(write):
+    with connect(":memory:", autocommit=True) as connection:
+        connection.executescript(f"CREATE NAMESPACE flags; USE flgas; {write}")
+        assert connection.execute("SELECT key FROM flgas").fetchall() == [("a",)]
 
 
 @pytest.mark.long

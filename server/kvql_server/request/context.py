@@ -12,6 +12,8 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.language.dialects import Dialect, evaluation_dialect
+from kvql.language.names import is_clear_slip, sql_table
+from kvql.protocol import phrases
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Access, Principal
@@ -144,10 +146,20 @@ class Call(Struct, eq=False):
         return name
 
     async def note_new_namespace(self, transaction: Transaction, name: str) -> None:
-        """Call this when a write creates a namespace. If the name is probably misspelt, as in ``INSERT INTO custmers``,
-        the executor names the existing one: in a notice, or in the hint if the write fails."""
+        """Check the name of a namespace that a write is about to create.
+
+        Raise 3F000 for a clear typo, as in ``INSERT INTO custmers``, unless it is the namespace in use. If the name is
+        only similar to another, the executor names that one: in a notice, or in the hint if the write fails.
+        """
         meant = await self.access.misspelt(transaction, self.principal, name, self.work.turn)
-        if meant is not None and self.work.misspelling is None:  # a retry comes here again
+        if meant is None:
+            return
+        if name != (self.request.namespace or self.lane.namespace) and is_clear_slip(name, meant):
+            from kvql_server.model import common_errors
+
+            hint = phrases.suggesting(meant, f"run CREATE NAMESPACE {sql_table(name)}")
+            raise common_errors.missing_namespace("namespace", name, hint)
+        if self.work.misspelling is None:  # a retry comes here again
             self.work.misspelling = Misspelling(name, meant)
 
     def nested(
