@@ -1,31 +1,35 @@
-"""Carry out COUNT, SHOW KEYS, SHOW DATA and SHOW NAMESPACES."""
+"""Carry out COUNT, SHOW KEYS, SHOW DATA and SHOW NAMESPACES.
+
+Commands such as ``kvql exec`` list a prefix and then exit. Importing the SQL compiler would take a fifth of their time,
+so this module only does that for other patterns.
+"""
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator, Callable
 from functools import partial
-from hashlib import blake2b
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.errors import Reason
+from kvql.language.names import prefix_pattern
 from kvql.result import Notice, Result, ResultColumn, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.auth import rights_on
 from kvql_server.catalog.records import PUBLIC
 from kvql_server.engines.base import DamagedLayer, Page
+from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.request.pages import Pages
-from kvql_server.sql import expressions
-from kvql_server.sql.expressions.access_path import FULL, Path
-from kvql_server.sql.expressions.traps import resembles_glob
-from kvql_server.sql.scans.pairs import read
 from kvql_server.statements import keys
-from kvql_server.statements.admin import dropped
 from kvql_server.system.user_limits import limit_text
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.read_digest import EXISTENCE
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.access_path import Path
 
 COUNT: Final = (ResultColumn("count", Type.INTEGER),)
 KEY: Final = (ResultColumn("key", Type.TEXT),)
@@ -44,6 +48,9 @@ Rows = list[tuple[Any, ...]]
 
 def keys_of(command: pb.ListCommand | pb.ShowDiffCommand) -> tuple[Path, Callable[[str], bool] | None]:
     """Return the keys to read, and a test if not all of them match."""
+    from kvql_server.sql import expressions
+    from kvql_server.sql.expressions.access_path import FULL
+
     if not command.HasField("pattern"):
         return FULL, None
     like = expressions.compiled_like(command.pattern, "\\", False)
@@ -55,6 +62,8 @@ async def pattern_notices(
     transaction: Transaction, call: Call, namespace: str, command: pb.ListCommand
 ) -> list[Notice]:
     """Return a notice if the pattern misses keys because it uses ``*`` as a wildcard."""
+    from kvql_server.sql.expressions.traps import resembles_glob
+
     if not resembles_glob(command.pattern):
         return []
     from kvql_server.sql.expressions.likely_mistakes import literal, reporting
@@ -63,31 +72,63 @@ async def pattern_notices(
     return reporting.of_request(missed, call.statement)
 
 
+def _prefix_of(command: pb.ListCommand) -> str | None:
+    """Return the prefix whose keys a command lists, or None if its pattern is more than a prefix."""
+    if not command.HasField("pattern"):
+        return ""
+    prefix = re.sub(r"\\(.)", r"\1", command.pattern[:-1])
+    return prefix if prefix_pattern(prefix) == command.pattern else None
+
+
+def _scan_range(transaction: Transaction, namespace: str, start: str, end: str | None) -> AsyncIterator[Page]:
+    if transaction.digest is not None:
+        transaction.digest.add_range(transaction.storage(namespace), EXISTENCE, start, end)
+
+    async def pages() -> AsyncIterator[Page]:  # the scan adds a guard, so it must wait until a page is needed
+        async for page in transaction.scan(namespace, start, end):
+            yield page
+
+    return pages()
+
+
+def _scan_path(transaction: Transaction, namespace: str, path: Path) -> AsyncIterator[Page]:
+    from kvql_server.sql.scans.pairs import read
+
+    if path.keys is None:
+        return _scan_range(transaction, namespace, path.start, path.end)
+    if transaction.digest is not None:
+        transaction.digest.add_keys(transaction.storage(namespace), EXISTENCE, path.keys)
+    return read(transaction, namespace, path)
+
+
 async def show(transaction: Transaction, call: Call) -> Result:
     """Carry out COUNT, SHOW KEYS and SHOW DATA. The returned rows are sorted by key."""
     command = call.request.list
     namespace = call.namespace(command.namespace)
     record = await call.access.with_pairs(transaction, call.principal, namespace)
-    path, matches = keys_of(command)
-    notices = await pattern_notices(transaction, call, namespace, command)
+    prefix = _prefix_of(command)
+    if prefix is None:
+        path, matches = keys_of(command)
+        notices = await pattern_notices(transaction, call, namespace, command)
+        scan = _scan_path(transaction, namespace, path)
+    else:
+        matches = None
+        notices = []
+        scan = _scan_range(transaction, namespace, prefix, prefix_end(prefix))
 
     digest = transaction.digest
     storage = transaction.storage(namespace)
     shows_values = command.what not in (pb.ListCommand.COUNT, pb.ListCommand.KEYS)
-    if digest is not None and path.keys is not None:
-        digest.add_keys(storage, EXISTENCE, path.keys)
-    elif digest is not None:
-        digest.add_range(storage, EXISTENCE, path.start, path.end)
 
     async def pairs() -> AsyncIterator[Page]:
-        async for page in read(transaction, namespace, path):
+        async for page in scan:
             call.work.page_done()
             await call.work.turn()
             yield page if matches is None else Page.of([pair for pair in page if matches(pair[0])])
 
     if command.what == pb.ListCommand.COUNT:
         transaction.will_read(())
-        if path == FULL and matches is None:
+        if not command.HasField("pattern"):
             return Result(COUNT, [(await transaction.count(namespace, call.work.turn),)], 1)
         return Result(COUNT, [(sum([len(page) async for page in pairs()]),)], 1, notices)
     columns, shared = (KEY if command.what == pb.ListCommand.KEYS else keys.columns_of(call), transaction.share())
@@ -135,6 +176,8 @@ async def _secret(transaction: Transaction, call: Call) -> Result:
 
 async def _public(transaction: Transaction, call: Call) -> Result:
     """List the public namespaces that the user may read, for gateways."""
+    from hashlib import blake2b
+
     subject = await call.access.subject(transaction, call.principal)
     if subject.is_gateway and call.request.namespaces.HasField("gateway"):
         call.sessions.gateways.report(call.principal.name, call.request.namespaces.gateway)
@@ -152,6 +195,8 @@ async def _public(transaction: Transaction, call: Call) -> Result:
 
 
 async def _namespaces(transaction: Transaction, call: Call) -> Result:
+    from kvql_server.statements.admin import dropped
+
     subject = await call.access.subject(transaction, call.principal)
     rows: Rows = []
     notices = []

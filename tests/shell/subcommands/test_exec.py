@@ -146,3 +146,14 @@ def test_a_restart_also_stops_the_children_of_a_script(tmp_path: Path) -> None:
             wait_for_log(tmp_path, "start 1")
             settings["pool"] = 2
             wait_for_log(tmp_path, "start 1", "stop 1", "start 2")
+
+
+@posix
+@pytest.mark.parametrize("options", [[], ["--prefix", "my_web/"]])
+def test_the_sql_compiler_is_not_imported(tmp_path: Path, options: list[str]) -> None:
+    """Loading it would make the program start about a fifth later."""
+    with library.connect(tmp_path / "store", autocommit=True) as connection:
+        connection.executescript("CREATE NAMESPACE main WITH (keys = 'text'); PUT 'my_web/a' 1, 'myxweb/b' 2")
+    command = [sys.executable, "-X", "importtime", "-m", "kvql_shell.main", str(tmp_path / "store"), "exec", *options]
+    done = subprocess.run([*command, "--", "true"], capture_output=True, text=True, check=True, timeout=WAIT_S)
+    assert "kvql_server.sql.expressions" not in done.stderr
