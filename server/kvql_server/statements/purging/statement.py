@@ -82,10 +82,13 @@ async def purge(transaction: Transaction, call: Call) -> Result:
 def _engine(transaction: Transaction, call: Call) -> admin_interface.Erasing:
     engine = admin_interface.erasing(call.engine)
     if engine is None:
+        is_history = call.request.purge_rows.history
+        statement = "PURGE HISTORY" if is_history else "PURGE FROM"
         message = (
-            "PURGE FROM is not supported on this store, because the underlying database keeps old copies of the data"
+            f"{statement} is not supported on this store, because the underlying database keeps old copies of the data"
         )
-        raise errors.error(errors.NOT_SUPPORTED, message, hint="use DELETE, and wait for the table's history to expire")
+        step = "replace any secret that has leaked" if is_history else "use DELETE"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint=f"{step}, and wait for the table's history to expire")
     if call.request.mode in _COMMITTING_MODES and transaction.is_block:
         hint = "PURGE cannot be rolled back; end the transaction first, or connect with autocommit"
         raise errors.error(errors.ACTIVE_TRANSACTION, "PURGE cannot run inside a transaction block", hint=hint)

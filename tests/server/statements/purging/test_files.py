@@ -81,6 +81,9 @@ def test_an_engine_that_cannot_erase_refuses():
     with pytest.raises(kvql.Error, match="PURGE FROM is not supported on this store, because the underlying") as caught:
         run("PUT a 1; PURGE FROM main WHERE key = 'a'")
     assert caught.value.sqlstate == "0A000" and run("COUNT") == [(1,)]
+    with pytest.raises(kvql.Error, match="PURGE HISTORY is not supported on this store") as caught:
+        run("PURGE HISTORY FROM main WHERE key = 'a'")
+    assert "DELETE" not in caught.value.hint
     run.engine.close_now()
 
 
