@@ -49,7 +49,7 @@ def load(path: str, memory: Client, target: Client | None, output: Output) -> No
             report = import_keyed(host, _statement(path, source))
     except Error as e:
         if is_secret and e.sqlstate == SYNTAX and (cause := e.facts.get("cause")):  # it quotes the file
-            e.message = e.message.removesuffix(f": {cause}")
+            e.message = phrases.without_cause(e.message, cause)
         e.message = phrases.with_path(e.message, path)
         if e.sqlstate == KEY_EXISTS:  # the hint of IMPORT names ON CONFLICT
             e.hint = "remove one of the duplicates from the file"
