@@ -57,29 +57,24 @@ class WatchedNamespace:
     """Tells whether the namespace of a running WATCH is secret, which can change at any time. Close it at the end."""
 
     def __init__(self, client: Client, name: str) -> None:
-        self._client = client
         self._name = name
-        self._other: Client | None = None
-        self._was_secret = self._is_among(namespaces(client))
+        self._other = client.sibling()
+        self._was_secret = False
+        self.is_secret()  # the namespace may be renamed or dropped before its first events are displayed
 
     def is_secret(self) -> bool:
         """Return whether to hide the events that have arrived so far. They are hidden if the server doesn't answer."""
         if not self._was_secret:
             try:
-                if self._other is None:
-                    self._other = self._client.sibling()
-                self._was_secret = self._is_among(list_namespaces(self._other))
+                secret = list_namespaces(self._other)
             except Error:
                 return True
+            # a search path may complete the name
+            self._was_secret = any(self._name in (one, one.rpartition(".")[2]) for one in secret)
         return self._was_secret
 
-    def _is_among(self, secret: set[str]) -> bool:
-        # a search path may complete the name
-        return any(self._name in (one, one.rpartition(".")[2]) for one in secret)
-
     def close(self) -> None:
-        if self._other is not None:
-            self._other.close()
+        self._other.close()
 
 
 def made_secret(text: str) -> list[str]:
