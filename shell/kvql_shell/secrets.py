@@ -14,7 +14,7 @@ from kvql import ast, parser
 from kvql.compiler.statements import Prepared
 from kvql.errors import Error
 from kvql.language.names import KEY
-from kvql.node import Node
+from kvql.node import Node, found
 from kvql.span import Span
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.differences import HIDDEN
@@ -110,7 +110,7 @@ def without_values(text: str) -> str:
     if _PLAIN_COMMAND.fullmatch(text):
         return text
     try:
-        spans = sorted(set(_values(parser.parse(text))))
+        spans = sorted({span for node, span in _values(parser.parse(text)) if span and not isinstance(node, ast.Param)})
     except Error:
         first, *rest = text.split(maxsplit=1) or [""]
         return f"-- {first} {HIDDEN}" if rest else text
@@ -121,16 +121,21 @@ def without_values(text: str) -> str:
     return "\n".join([f"-- {line}" for line in text.splitlines()])
 
 
-def _values(node: Any, around: Span | None = None) -> Iterator[Span]:
-    """Yield the positions of the constants that may be values, as opposed to keys, limits and times."""
+def value_variables(statement: ast.Statement) -> set[str | int]:
+    """Return the variables from which a statement may take values."""
+    return {parameter.name for node, _ in _values(statement) for parameter in found(node, ast.Param)}
+
+
+def _values(node: Any, around: Span | None = None) -> Iterator[tuple[Node, Span | None]]:
+    """Yield the constants and variables that may be values, as opposed to keys, limits and times, with their places."""
     if isinstance(node, tuple | list):
         for item in node:
             yield from _values(item, around)
     if not isinstance(node, Node) or isinstance(node, _WITHOUT_VALUES) or _compares_key(node):
         return
     span = node.span or around
-    if isinstance(node, ast.Literal | ast.JsonObject | ast.JsonArray):
-        yield from filter(None, [span])
+    if isinstance(node, ast.Literal | ast.JsonObject | ast.JsonArray | ast.Param):
+        yield node, span
         return
     for name in node._fields:
         if name not in _OTHER_FIELDS:

@@ -327,6 +327,16 @@ def test_the_prompt_keeps_secrets_while_the_server_is_down(run: Run, server: Ser
     assert "-- PUT a (hidden);" in script and "\nPUT b visible;" in script and "-- PUT c (hidden);" in script
 
 
+def test_a_script_hides_the_variables_that_held_a_secret(run: Run) -> None:
+    shell = prompt(Access(Target("./vault")))
+    with closing(shell.session):
+        type_entry(shell, f"USE plain; LET part = '{MARK}'; LET token = :part || '!'; LET name = 'visible'")
+        type_entry(shell, "USE main; PUT :name :token")
+        type_entry(shell, "\\save s.kvql")
+    script = Path("s.kvql").read_text()
+    assert MARK not in script and "-- LET token = (hidden);" in script and "\nLET name = 'visible';" in script
+
+
 def test_a_script_keeps_the_secrets_of_a_dropped_namespace(run: Run) -> None:
     shell = prompt(Access(Target("./vault")))
     with closing(shell.session):

@@ -15,6 +15,7 @@ from kvql.files.host import Host
 from kvql.language.names import counted, exact, is_metadata, short
 from kvql.node import Node, found
 from kvql.printer import unparse
+from kvql.values.differences import HIDDEN
 from kvql_shell import secrets
 from kvql_shell.commands.session_log import LoggedStatement, SessionLog
 from kvql_shell.exits import Misuse
@@ -53,9 +54,10 @@ def save(log: SessionLog, session: Session, output: Output, path: str) -> None:
     with suppress(Error):  # you must be able to save your work while the server is down
         secret |= secrets.namespaces(client)
         checked = len(entries)
-    script = _Script(path, _password_variables(log))
-    for position, entry in enumerate(entries):
-        script.add(entry, secret if position < checked else None)
+    with_secrets = [(entry, secret if position < checked else None) for position, entry in enumerate(entries)]
+    script = _Script(path, _password_variables(log), _secret_variables(with_secrets))
+    for entry, known in with_secrets:
+        script.add(entry, known)
     destination = Destination(Host(client), ast.Literal(path))
     # newline="" keeps the line breaks inside strings as they are
     with destination.draft(is_text=True) as draft, open(draft, "w", encoding="utf-8", newline="") as file:
@@ -122,6 +124,17 @@ def _password_variables(log: SessionLog) -> set[str | int]:
     return names
 
 
+def _secret_variables(entries: Sequence[tuple[LoggedStatement, set[str] | None]]) -> set[str | int]:
+    """Return the variables that were used as a value in a secret namespace, or to compute one."""
+    names: set[str | int] = set()
+    for entry, secret in reversed(entries):
+        statement = entry.statement
+        is_assignment = isinstance(statement, ast.Let) and statement.name.text in names
+        if is_assignment or secrets.may_concern(entry.text, entry.namespace, secret):
+            names |= secrets.value_variables(statement)
+    return names
+
+
 def _without_password(statement: ast.Statement, variables: set[str | int]) -> ast.Statement | None:
     """Return the statement with its password hidden, or None if it has no password."""
     if isinstance(statement, ast.CreateUser | ast.AlterUser) and statement.password is not None:
@@ -152,13 +165,14 @@ def _names_history(statement: ast.Statement) -> bool:
 class _Script:
     """Collects the lines of a script that will be saved at ``path``."""
 
-    def __init__(self, path: str, password_variables: set[str | int]) -> None:
+    def __init__(self, path: str, password_variables: set[str | int], secret_variables: set[str | int]) -> None:
         self.lines: list[str] = []
         self.warnings: list[str] = []
         self.count = 0
         self._folder = script_folder(path)
         self._path = path
         self._password_variables = password_variables
+        self._secret_variables = secret_variables
         self._rules = "kvql"
 
     def add(self, entry: LoggedStatement, secret: set[str] | None) -> None:
@@ -166,6 +180,8 @@ class _Script:
         statement = entry.statement
         if (hidden := _without_password(statement, self._password_variables)) is not None:
             self._comment_out(unparse(hidden), _HAS_PASSWORD)
+        elif isinstance(statement, ast.Let) and statement.name.text in self._secret_variables:
+            self._comment_out(f"LET {statement.name.text} = {HIDDEN}", _HAS_SECRET)
         elif secrets.has_values(entry.text, entry.namespace, secret):
             lines = secrets.without_values(entry.text).splitlines()
             self._comment_out("\n".join([line.removeprefix("-- ") for line in lines]), _HAS_SECRET)
