@@ -237,7 +237,7 @@ def test_a_write_after_a_restore_waits_for_its_replica(
 
     async def begin_after_failures(call: Following) -> None:
         if failures:
-            await asyncio.sleep(0.2)
+            await asyncio.sleep(0.2)  # the pause itself is under test: the write finishes before the replica
             raise failures.pop()
         await real_begin(call)
 
