@@ -23,8 +23,10 @@ _NOTE: Final = (
     r"|(?:[*†]+|\(?[0-9a-z][.)/]|\[[0-9a-z]\]) ?\S+ \S+ \S)"
 )
 _AVERAGE: Final = r"(?i)\W*(?:avg|average|mean|median|mittelwert|durchschnitt|moyenne|promedio)\W*"
+_AVERAGE_OR_TOTAL: Final = rf"{_AVERAGE}|\W*(?:grand )?totals?\W*"
+"""The total of a column of rates isn't their sum, so ``readers.totals`` can't recognize it."""
 _STATISTIC: Final = (
-    rf"{_AVERAGE}|\W*(?:min(?:imum)?|max(?:imum)?|count|n|sum|totals?|st(?:d|andard)?\.? ?(?:dev\w*)?|variance"
+    rf"{_AVERAGE_OR_TOTAL}|\W*(?:min(?:imum)?|max(?:imum)?|count|n|sum|st(?:d|andard)?\.? ?(?:dev\w*)?|variance"
     r"|(?:quartile|percentile) ?[0-9]*)\W*"
 )
 
@@ -49,7 +51,7 @@ def first_note(last: Block) -> Row | None:
 def first_of_summary(last: Block, width: int) -> Row | None:
     """Return the row at which a summary begins in the last block of a table, or None if there is none.
 
-    A summary follows an empty line, each of its rows has a label such as ``Max``, and one of them is an average."""
+    A summary follows an empty line, each of its rows has a label such as ``Max``, and one is an average or a total."""
     final = last.only([len(last) - 1])
     if not _is_labelled(_STATISTIC, [final.column(at)[0] for at in range(width)]):
         return None  # the usual case, in which no row has to be parsed again
@@ -62,7 +64,7 @@ def first_of_summary(last: Block, width: int) -> Row | None:
         return None
     if any(_is_labelled(_AVERAGE, row.cells) for row in data):
         return None  # the word is data, as in a column of ratings
-    return summary[0] if any(_is_labelled(_AVERAGE, row.cells) for row in summary) else None
+    return summary[0] if any(_is_labelled(_AVERAGE_OR_TOTAL, row.cells) for row in summary) else None
 
 
 def _is_labelled(label: str, cells: Sequence[str]) -> bool:

@@ -248,7 +248,7 @@ class Table:
         if not self._may_have_footer or (row := footnotes.first_of_summary(last, self.width)) is None:
             return
         if self._options.totals is None:
-            raise totals.refusal(f"line {row.line} looks like the start of a summary: {self._shown(row)}")
+            raise totals.refusal(f"line {row.line} looks like a total or a summary: {self._shown(row)}")
         self._notes_line = row.line
         self._findings.note(f"skipped the summary below the table, from line {row.line} on: {self._shown(row)}")
 

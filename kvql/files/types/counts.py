@@ -106,6 +106,7 @@ class Counts:
     """The number of cells that are text, and look like ``2/12/2013``."""
     measures: Counter[str] = field(default_factory=Counter)
     """The numbers of cells such as ``5 kg``, by their unit. The unit is empty for cells such as ``1.2M``."""
+    has_long_ordinals: bool = False
     measured: set[Spelling | None] = field(default_factory=set)
     """The spellings of the numbers in these cells."""
     has_single_digits: bool = False
@@ -136,6 +137,11 @@ class Counts:
         proves_point = not self.measured.isdisjoint({Spelling.POINT, Spelling.COMMAS})
         is_clear = proves_point or self.measured <= {Spelling.WHOLE} or self.rules.options.decimal is not None
         return next(iter(self.measures)) if is_clear and len(self.measures) == 1 else ""
+
+    @property
+    def suffixed(self) -> int:
+        """The number of cells whose suffix keeps them from sorting as numbers. ``1st`` to ``9th`` sort correctly."""
+        return self.measures.total() - (0 if self.has_long_ordinals else self.measures[numbers.ORDINAL])
 
     def count(self, sorts: Iterable[Hashable]) -> int:
         return sum([self.of[sort] for sort in sorts if sort in self.of])
@@ -195,6 +201,7 @@ class Counts:
             if unit:
                 self.measures[unit] += count
                 self.measured.add(numbers.spelling(number))
+                self.has_long_ordinals |= unit == numbers.ORDINAL and len(number) > 1
 
     def _find_odd_cells(self, block: Block, at: int, shapes: Iterable[str]) -> None:
         texts = [shape for shape in shapes if self._sort(shape)[0] in (TEXT, PLACEHOLDER)]

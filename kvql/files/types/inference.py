@@ -266,7 +266,7 @@ class ColumnInference:
             cause = f"{self._seen.example({TEXT})} has a leading zero, but other numbers of one digit don't"
             hint = "if it is a number, " + add_option("types", "integer", self._name) + "; " + self._text_hint()
             return self._undecided(Undecided(self._name, cause, hint, may_store=True))
-        if 2 * self._seen.measures.total() > total:
+        if 2 * self._seen.suffixed > total:
             return self._of_measures()
         for good, what in _OF_SORT.items():
             own = numeric if good is Spelling.WHOLE else {good}

@@ -81,9 +81,11 @@ _WITH_UNIT: Final = re.compile(
     rf"(?P<inner>[-−–(]?)(?P<number>[0-9.,](?:[0-9.,'’{SPACES}]*[0-9])?)(?:[.,]--?|(?P<minus>-))?"
     rf"[{SPACES}]?(?P<after>{_UNIT})?(?P<end>\)?)"
 ).fullmatch
+ORDINAL: Final = "th"
+"""The unit of ``1st``, ``2nd`` and ``4th``."""
 _WITH_MEASURE: Final = re.compile(
     rf"(-?[0-9][0-9.,]*)[{SPACES}]?(°[CF]?|[kmµ]g|[kcm]m|[mc][lL]|lbs?|oz|ft|mi|mph|km/h|kWh?|kcal|[kKMGT]B|[kMG]Hz|ms|mins?"
-    r"|\+|(?P<footnote>[*†‡]+|\[\w{1,3}\]|\(\?\))"
+    r"|\+|(?P<ordinal>(?<=[0-9])(?:st|nd|rd|th))|(?P<footnote>[*†‡]+|\[\w{1,3}\]|\(\?\))"
     rf"|(?<=[{SPACES}])(?:[gmlLtshW]|in|ha|sq ?ft|m[²2]|(?:second|minute|hour|day|week|month|year|mile)s?))"
 ).fullmatch
 _AS_MINUS: Final = str.maketrans("(–", "--", "+")
@@ -142,10 +144,12 @@ def without_unit(cell: str) -> tuple[str, str]:
 
 
 def without_measure(cell: str) -> tuple[str, str]:
-    """Return the number and the suffix of ``5 kg``, ``500+`` or ``12*``. Other cells are returned unchanged."""
+    """Return the number and the suffix of ``5 kg``, ``500+``, ``3rd`` or ``12*``. Return other cells unchanged."""
     found = _WITH_MEASURE(cell)
     if found is None:
         return cell, ""
+    if found["ordinal"]:
+        return found[1], ORDINAL
     unit = "*" if found["footnote"] else found[2]
     return found[1], unit.removesuffix("s") if len(unit) > len("ms") else unit  # 1 day and 2 days have the same unit
 

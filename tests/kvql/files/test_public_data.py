@@ -128,7 +128,14 @@ def test_the_notes_below_a_table_are_skipped(load, notes, end):
 
 
 @pytest.mark.parametrize(
-    "summary", [",,\n,17.2,AVG\n,8.6,MAX", "\nAverage,5.7,", "Total,17.2,\nMean,5.7,", "\nMedian,5.7,\n\nSource: ONS"]
+    "summary",
+    [
+        ",,\n,17.2,AVG\n,8.6,MAX",
+        "\nAverage,5.7,",
+        "\nGrand Total,6.1,",
+        "Total,17.2,\nMean,5.7,",
+        "\nMedian,5.7,\n\nSource: ONS",
+    ],
 )
 def test_a_summary_below_a_table_needs_the_option_for_totals(load, summary):
     (load.folder / "a.csv").write_text(f"city,km,kind\nA,5.7,x\nB,8.6,y\nC,2.9,x\n{summary}\n")
@@ -136,6 +143,14 @@ def test_a_summary_below_a_table_needs_the_option_for_totals(load, summary):
         load.con.execute("SELECT sum(km) FROM 'a.csv'")
     assert "totals = false" in caught.value.hint
     assert values(load, "SELECT sum(km) FROM 'a.csv' WITH (totals = false)") == [Decimal("17.2")]
+
+
+def test_ordinals_are_undecided_if_they_would_sort_wrongly(load):
+    write(load, ["1st", "2nd", "3rd"])
+    assert values(load, "SELECT c FROM 'a.tsv' GROUP BY c ORDER BY c") == ["1st", "2nd", "3rd"]
+    write(load, ["1st", "2nd", "100th"])
+    option = first_option(load, "SELECT c FROM 'a.tsv' ORDER BY c")
+    assert values(load, f"SELECT c FROM 'a.tsv' {option} ORDER BY c") == [1, 2, 100]
 
 
 def test_a_total_of_nested_subtotals_is_refused(load):
