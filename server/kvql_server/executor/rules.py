@@ -28,6 +28,8 @@ from kvql_server.executor import on_demand
 from kvql_server.request.context import Call
 from kvql_server.system.settings import Settings
 
+_TABLE_SOURCES: Final = (pb.Source.NAMESPACE, pb.Source.HISTORY, pb.Source.MEMBERS)
+
 
 class DependsOnExecution(Exception):
     """Ends ``Pipeline.authorize_reuse``, because a rule needs to see every execution of the statement."""
@@ -59,8 +61,14 @@ class Submission(Struct):
 
     @property
     def namespace(self) -> str:
-        """The table or namespace that the statement names first, or else the session's current namespace."""
-        named: str = getattr(getattr(self._request, self.command, None), "namespace", "")
+        """The table or namespace that the statement writes to or reads first, or else the session's current namespace.
+
+        For the other tables, look at the ``namespace``, ``joins`` and ``sources`` of its ``queries_in``.
+        """
+        command = getattr(self._request, self.command, None)
+        named: str = getattr(command, "namespace", "")
+        if not named and isinstance(command, pb.SelectCommand):
+            named = next((one.name for one in command.sources if one.kind in _TABLE_SOURCES), "")
         return named or self._call.request.namespace or self._call.lane.namespace
 
     @property

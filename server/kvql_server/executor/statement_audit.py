@@ -54,7 +54,8 @@ def record_denial(call: Call, error: Error) -> None:
     if error.sqlstate == errors.PERMISSION_DENIED:
         name = call.request.WhichOneof("command")
         named = "" if name is None else getattr(getattr(call.request, name), "namespace", "")
-        what = named or call.namespace_in_use
+        denied = error.facts.get("subject") if error.part == pb.PART_NAMESPACE else None  # it may be in a subquery
+        what = denied or named or call.namespace_in_use
         audit.event(name or "request", "denied", actor=call.principal.name, peer=call.lane.peer or "", what=what)
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from copy import copy
 from typing import TYPE_CHECKING, Any
 
-from kvql import errors
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.support.stepping import step
@@ -74,12 +74,13 @@ class Pages:
             error = raised if isinstance(raised, Error) else memory_error(raised)
             if self.censor is not None:
                 self.censor(error)
-            self._error = errors.error(error.sqlstate, error.message)  # a copy: its traceback refers to this object
+            self._error = copy(error)  # without its traceback, which refers to this object
             try:
                 raise error if self.on_error is None else self.on_error(error) from None
             finally:
                 del error  # or it would keep this call and the rows alive
         except EngineError as e:
+            self._error = engine_error(e)
             raise engine_error(e) if self.on_error is None else self.on_error(engine_error(e)) from e
         return page if page is None or self.convert is None else self.convert(page)
 

@@ -810,6 +810,28 @@ def test_a_query_that_loses_its_privilege_is_audited_and_counted_once(start, cap
     assert store.executor.sessions.figures.failures == {("select", errors.PERMISSION_DENIED): 1}
 
 
+@pytest.mark.parametrize("path", [Path(Served, Client)], ids=str)
+def test_a_denial_is_audited_under_the_table_that_was_denied(start, caplog):
+    store, client = start()
+    store.admin.execute("CREATE TABLE other (id int PRIMARY KEY)")
+    store.admin.execute("GRANT READ ON NAMESPACE other TO ann")
+    with caplog.at_level(logging.INFO, "kvql.audit"):
+        assert is_denied(client.execute, "WITH d AS (DELETE FROM other WHERE id = 1 RETURNING id) SELECT * FROM d")
+    denials = [one for one in caplog.records if one.name == "kvql.audit" and one.fields["result"] == "denied"]
+    assert [one.fields["what"] for one in denials] == ["other"]
+
+
+@pytest.mark.parametrize("path", [Path(Served, Client)], ids=str)
+def test_a_rule_sees_the_first_table_of_a_join(start, refuse):
+    refuse(lambda statement: statement.namespace == "other")
+    store, client = start()
+    store.admin.execute("CREATE TABLE other (id text PRIMARY KEY)")
+    store.admin.execute("GRANT READ ON NAMESPACE other TO ann")
+    client.execute("SELECT * FROM other JOIN t USING (id)")
+    store.configure(savepoints_max=REFUSING)
+    assert is_denied(client.execute, "SELECT * FROM other JOIN t USING (id)")
+
+
 @on_redis
 def test_a_successful_flushdb_is_audited(start, caplog):
     _, client = start()
