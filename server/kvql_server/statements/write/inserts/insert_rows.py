@@ -56,6 +56,7 @@ from kvql_server.statements.write import import_bulk_commits
 from kvql_server.statements.write.inserts import bulk_encoder
 from kvql_server.statements.write.inserts.bulk_encoder import EncodedRows, Encoder, Proposed, joined
 from kvql_server.statements.write.pair_validation import Admission
+from kvql_server.statements.write.put_decoding import DEFAULT_TTL
 from kvql_server.statements.write.updates.assignments import end_of, for_column, time_of
 from kvql_server.statements.write.wrong_names import SelectedNames
 from kvql_server.transaction import Transaction, write_set
@@ -171,6 +172,7 @@ class Converter:
         self.primary_key = record.primary_key if record.keyed else None
         self._rules = rules_of(call.statement)
         self._encoder = Encoder(self.admission, transaction.time, self.primary_key)
+        self._has_default_ttl = bool(command.ttl_ms or record.options.get(DEFAULT_TTL))
         self._piece_rows = 2 * _MANY
         given = [field for field in record.fields if field.name in self.named]
         self._ignored = [f.name for f in given if f.identity and command.overriding == "USER"]
@@ -364,7 +366,11 @@ class Converter:
         """Return what ``row`` returns for many rows, but faster. Return None if one is wrong or unusual."""
         given = dict(zip(self.columns, zip(*rows, strict=True), strict=True))
         keys = given.pop(KEY, None)
-        if not given or TTL in given or EXPIRES_AT in given:
+        # NULL means "never expires", which only differs from omitting the column if there is a default TTL
+        expiries = given.pop(TTL, ()) or given.pop(EXPIRES_AT, ())
+        if expiries and (self._has_default_ttl or any(one is not None for one in expiries)):
+            return None
+        if not given:
             return None
         if self.admission.fields and VALUE in given:
             return self._encoder.of_objects(given[VALUE], keys)

@@ -4,6 +4,7 @@ import random
 import re
 from calendar import monthrange
 from decimal import Decimal
+from unittest.mock import patch
 
 import pytest
 from kvql_server.catalog.records import Field
@@ -158,6 +159,41 @@ def test_merged_rows_of_executemany_store_what_single_rows_do(monkeypatch, odd, 
                 found.append((e.sqlstate, e.message, e.statement))
                 con.rollback()
     assert found[0] == found[1]
+
+
+@pytest.mark.parametrize("column", ["key.ttl", "key.expires_at"])
+@pytest.mark.parametrize("definition", ["NAMESPACE t", "NAMESPACE t (n integer CHECK (n < 30))"])
+@pytest.mark.parametrize("options", ["", "WITH (default_ttl = '1h')"])
+@pytest.mark.parametrize("clause", ["", "TTL 1h", "ON CONFLICT DO UPDATE SET key.expires_at = EXCLUDED.key.expires_at"])
+def test_rows_that_never_expire_store_what_single_rows_do(monkeypatch, column, definition, options, clause):
+    later = "1h" if column == "key.ttl" else "now() + 1h"
+    rows = [f"('k{n}', {{\"n\": {n}}}, NULL)" for n in range(12)]
+    extras = ["('x', {\"n\": 1}, NULL)", f"('x', {{\"n\": 1}}, {later})", "('x', {\"n\": 30}, NULL)"]
+    extras += ["('x', {\"n\": 1}, 0)", "('old', {\"n\": 1}, NULL)", "('k3', {\"n\": 1}, NULL)"]
+
+    def inserted(extra):
+        with kvql.connect(":memory:", autocommit=True) as con:
+            con.execute(f"CREATE {definition} {options}")
+            con.execute("INSERT INTO t (key, value) VALUES ('old', {\"n\": 0}) TTL 1h")
+            try:
+                con.execute(f"INSERT INTO t (key, value, {column}) VALUES {', '.join(rows)}, {extra} {clause}")
+            except kvql.Error as e:
+                return e.sqlstate, str(e)
+            return con.execute("SELECT key, value::text, key.expires_at IS NULL FROM t").fetchall()
+
+    in_bulk = list(map(inserted, extras))
+    monkeypatch.setattr(insert_rows, "_MANY", 10**9)
+    assert in_bulk == list(map(inserted, extras))
+    assert ("k0", '{"n": 0}', True) in in_bulk[0]
+
+
+def test_create_table_as_converts_no_single_rows():
+    row = insert_rows.Converter.row
+    with kvql.connect(":memory:", autocommit=True) as con:
+        with patch.object(insert_rows.Converter, "row", autospec=True, side_effect=row) as converted:
+            con.execute("CREATE TABLE t AS SELECT n, 'name ' || n AS name FROM generate_series(1, 500) AS n")
+        assert con.execute("SELECT count(*) FROM t").fetchone() == (500,)
+    assert converted.call_count == 0
 
 
 CELLS = {
