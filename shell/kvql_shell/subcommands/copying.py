@@ -245,6 +245,8 @@ class Copy:
         self._converted = Counter[str]()
         self._pairs = 0
         self._is_kept = False
+        self._source_pages = set[bytes]()
+        """The digests of the source's pages of keys, if it is read in a snapshot."""
         self._overwritten_keys = KeySample()
         self._deleted_keys = KeySample()
         self._differences_hash = blake2b()
@@ -273,6 +275,7 @@ class Copy:
             Path(self._path).unlink(missing_ok=True)
         self._converted = Counter()
         self._pairs = 0
+        self._source_pages = set()
         self._overwritten_keys = KeySample()
         self._deleted_keys = KeySample()
         self._differences_hash = blake2b()
@@ -315,7 +318,10 @@ class Copy:
     def _writes(self) -> Iterator[list[_Write]]:
         is_empty = not has_pairs(self._target.client, self._prefix)
         progress = Progress(shown=sys.stderr.isatty())
+        has_snapshot = self._source.client.transaction_state != "none"
         for keys in self._source.pages():
+            if has_snapshot:
+                self._source_pages.add(_digest(keys))
             while keys:
                 some, keys = keys[: self._at_once], keys[self._at_once :]
                 here = self._source.pairs(some, as_bytes=self._target.redis is not None)
@@ -334,6 +340,8 @@ class Copy:
         """Yield the keys of the target that the source does not have. Read ``_writes`` first."""
         self._is_kept = not (self._pairs or self._allow_empty) and has_pairs(self._target.client, self._prefix)
         for keys in () if self._is_kept else self._target.pages():
+            if _digest(keys) in self._source_pages:  # the snapshot still has all these keys
+                continue
             if gone := set(keys) - self._source.existing(keys):
                 yield sorted(gone)
 
@@ -600,6 +608,10 @@ def _pages(client: Client, prefix: str = "") -> Iterator[list[str]]:
     keys = (row[0] for row in client.run(_show_keys(prefix)).rows)
     with spooled(iter(lambda: list(islice(keys, PAGE)), [])) as pages:
         yield from pages
+
+
+def _digest(keys: list[bytes]) -> bytes:
+    return blake2b(repr(keys).encode()).digest()
 
 
 def _batches(writes: Sequence[_Write]) -> Iterator[list[_Write]]:

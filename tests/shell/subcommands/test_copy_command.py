@@ -6,10 +6,13 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
+from kvql_server.statements.write.inserts.insert_rows import Converter
 from kvql_shell.main import main
 from kvql_shell.subcommands import copying
+from kvql_shell.subcommands.copy_transactions import snapshot_of
 from kvql_shell.subcommands.copying import Copy
 
 from kvql.client import connect
@@ -261,3 +264,36 @@ def test_a_server_without_its_scheme_does_not_become_a_folder(copy: Run, target:
     assert code and "kvql://" in said and "secret" not in said
     assert sorted(os.listdir()) == ["config.toml", "shop"]
     assert copy("./shop", f"./{target}")[0] == 0
+
+
+def test_rows_are_converted_in_bulk(copy: Run) -> None:
+    create = "CREATE TABLE t (id integer PRIMARY KEY, name text UNIQUE)"
+    ask("./a", create, "INSERT INTO t SELECT n, 'name ' || n FROM generate_series(1, 600) AS n")
+    with patch.object(Converter, "row", autospec=True, side_effect=Converter.row) as converted:
+        code, _ = copy("./a", "./b", "--all")
+    assert code == 0
+    assert converted.call_count < 20
+    query = "SELECT key, value::text, key.expires_at FROM t"
+    assert ask("./b", query) == ask("./a", query)
+
+
+def test_a_snapshot_is_only_asked_again_for_pages_with_other_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(copying, "PAGE", 2)
+    with connect(":memory:") as source, connect(":memory:") as target:
+        source.run("PUT a 1, b 2, c 3, e 5")
+        target.run("PUT d 4")
+        existing = copying._Side.existing
+        with snapshot_of(source), patch.object(copying._Side, "existing", autospec=True, side_effect=existing) as asked:
+            outcome = Copy(source, target, None).run()
+        assert [call.args[1] for call in asked.call_args_list] == [[b"c", b"d"], [b"e"]]
+        assert (outcome.written, outcome.deleted) == (4, 1)
+
+
+def test_a_key_that_disappears_during_a_pass_without_a_snapshot_is_deleted() -> None:
+    with connect(":memory:") as source, connect(":memory:") as target:
+        source.run("PUT a 1, b 2")
+        target.run("PUT a 1, b 2")
+        with Copy(source, target, None).planned() as plan:
+            assert not any(list(plan.writes))
+            source.run("DELETE b")
+            assert list(plan.deletions) == [[b"b"]]
