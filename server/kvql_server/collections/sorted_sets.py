@@ -52,6 +52,30 @@ class SortedSet(Collection):
             else:
                 yield [one for one in scored(page) if (one[1], one[0]) >= (score, member)]
 
+    async def rank(self, member: bytes, score: float) -> int:
+        """Return the number of members before an existing one."""
+        spelt, cut, _ = layout.ranked_place(score, member).partition(layout.CUT)
+        place = spelt + cut
+        rank = await self._count_before(place)
+        if cut:  # long members with the same beginning are stored in the order of their digests
+            async for page in self.pages(place, place + AFTER):
+                rank += sum(bytes_of(value) < member for _, value in page)
+        return rank
+
+    async def _count_before(self, place: str) -> int:
+        """Count from a place towards both ends in turn, until the nearer one is reached. Decode no members."""
+        downwards = super().pages(end=place, reverse=True)
+        upwards = super().pages(place)
+        below = 0
+        above = 0
+        async for lower in downwards:
+            below += len(lower)
+            higher = await anext(upwards, None)
+            if higher is None:
+                return self.size - above
+            above += len(higher)
+        return below
+
     async def scores(self, members: Sequence[bytes]) -> list[float | None]:
         return [None if place is None else layout.score_at(place) for place in await self._places(members)]
 

@@ -63,23 +63,10 @@ async def zrank(pairs: Pairs, key: bytes, member: bytes, *options: bytes, revers
     [score] = await members.scores((member,))
     if score is None:
         return NO_ARRAY if options else None
-    rank = await _rank(members, member, score)
+    rank = await members.rank(member, score)
     if reverse:
         rank = members.size - 1 - rank
     return [rank, Score(score)] if options else rank
-
-
-async def _rank(members: SortedSet, member: bytes, score: float) -> int:
-    """Count from a member towards both ends in turn, until the nearer one is reached."""
-    downwards = members.ranked_from(score, member, reverse=True)
-    upwards = members.ranked_from(score, member)
-    below = above = 0
-    while (page := await anext(downwards, None)) is not None:
-        below += len(page)
-        if (page := await anext(upwards, None)) is None:
-            return members.size - above
-        above += len(page)
-    return below - 1
 
 
 async def zscan(pairs: Pairs, key: bytes, cursor: bytes, *options: bytes) -> list[Any]:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from unittest.mock import patch
+
 import pytest
+from kvql_server.collections import layout
 from kvql_server.frontends.redis import algebra, sorted_sets
 from kvql_server.frontends.redis.commands import COMMANDS
 from kvql_server.request.running_request import Work
@@ -64,6 +67,28 @@ async def test_ranks_and_ranges_across_pages(door: Door) -> None:
     assert await wire("ZRANGE z (9 inf BYSCORE LIMIT 90 150") == NUMBERS[100:250]
     script = "redis.setresp(3) return redis.call('zrange', 'z', 5, 5, 'withscores')[1][2].double"
     assert await wire("EVAL", script, 0) == 5
+
+
+async def test_a_rank_is_counted_without_decoding_the_other_members(door: Door) -> None:
+    wire = await door.log_in()
+    await wire("ZADD", "z", *TWICE)
+    with patch.object(layout, "score_at", wraps=layout.score_at) as decoded:
+        assert await wire("ZRANK z 150") == 150
+    assert decoded.call_count < 5
+
+
+async def test_ranks_of_members_with_the_same_score_and_beginning(door: Door) -> None:
+    wire = await door.log_in()
+    stem = b"m" * layout.SPELT_BYTES
+    members = [b"", b"a", stem[:-1], stem, *[stem + number for number in NUMBERS[:12]], stem[:-1] + b"n1", b"\xff"]
+    for member in members:
+        await wire("ZADD", "z", "-0", member)
+    await wire("ZADD z -inf first inf last")
+    in_order = [b"first", *sorted(members), b"last"]
+    assert [await wire("ZRANK", "z", member) for member in in_order] == list(range(len(in_order)))
+    wire.send(request("MULTI") + request("ZREM", "z", "a") + request("ZRANK", "z", stem) + request("EXEC"))
+    replies = [await wire.reply() for _ in range(4)]
+    assert replies[-1] == [1, in_order.index(stem) - 1]
 
 
 async def test_a_rough_trim_removes_whole_hundreds(door: Door) -> None:
