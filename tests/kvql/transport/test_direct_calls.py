@@ -15,6 +15,7 @@ from kvql_server.system.clock import SystemClock
 
 import kvql
 from kvql import errors
+from kvql.client.base import BaseClient
 from kvql.client.event_loop import Loop
 from kvql.transport import direct_calls
 from kvql.transport.request_batching import Conversation
@@ -97,6 +98,47 @@ def test_repeated_calls_start_no_task(con, monkeypatch):
         assert (cursor.fetchall(), cursor.rowcount, cursor.revision) == ([(total,)], 1, con.last_revision)
         assert con.execute("GET ?", ["n"]).fetchall() == [("n", total)]
     assert not tasks
+
+
+def test_texts_that_differ_in_their_literals_start_no_task(con, monkeypatch):
+    def add(n):
+        return con.execute(f"UPDATE main SET value = value + {n} WHERE key = 'n' RETURNING value").fetchall()
+
+    for n in range(WARM):
+        add(n)
+    tasks = count(monkeypatch, Loop, "_run")
+    assert add(1000) == [(1000 + sum(range(WARM)),)]
+    assert not tasks
+
+
+@pytest.mark.filterwarnings("ignore")
+def test_texts_with_literals_have_the_same_outcomes_as_on_the_general_path(connect, monkeypatch):
+    texts = [f"INSERT INTO t VALUES ({n}, 'it''s {n}')" for n in [*range(20), 3, 100_000, 20]]
+    texts += [f"SELECT id, 100 / (id - {n}) FROM t WHERE id = 15" for n in range(20)]
+    texts += [f"SELECT id FROM t WHERE id = '{n}'" for n in [*range(10), "x", ""]]
+    texts += [f"SELECT id FROM t ORDER BY id LIMIT {n}" for n in range(10, -1, -1)]
+    texts += [f"SELECT id, -id FROM t WHERE id < {n} ORDER BY {1 + n % 3}" for n in range(12)]
+    texts += [f"SELECT key FROM main WHERE key LIKE '{n}'" for n in [*range(10), "a*", "$1", "a%"]]
+    texts += [f"DELETE FROM t WHERE id = {n}" for n in range(10, 25)]
+
+    def outcome(con, text):
+        try:
+            cursor = con.execute(text)
+            return cursor.description and cursor.fetchall(), cursor.description, cursor.rowcount, cursor.notices
+        except kvql.Error as e:
+            return e.sqlstate, str(e), e.span, e.hint
+
+    def outcomes():
+        with connect("admin") as con:
+            con.execute("UPSERT a 1")
+            con.execute("CREATE TABLE t (id smallint PRIMARY KEY, name text)")
+            found = [outcome(con, text) for text in texts]
+            con.execute("DROP TABLE t")
+            return found
+
+    direct = outcomes()
+    monkeypatch.setattr(BaseClient, "_with_parameters", lambda *_: None)
+    assert direct == outcomes()
 
 
 def test_a_query_without_a_limit_is_direct_until_its_result_is_large(con, monkeypatch):
