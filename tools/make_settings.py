@@ -48,6 +48,9 @@ If a name is unknown or a value is invalid, the server exits with code 2. Number
 `sessions_reserved` and the settings whose default is 0. The server ignores the variables that
 Kubernetes and Docker set automatically for a service, such as `KVQL_SERVER_PORT=tcp://…`.
 
+An empty option or variable is an error for `data`, `certs`, `history` and the backup settings, because it usually
+comes from an unset shell variable. To get the default, leave the setting out.
+
 Namespaces have [their own settings](namespaces.md#settings).
 
 ## View and reload settings

@@ -147,9 +147,6 @@ def start(file: str | None, print_port: bool, **flags: Any) -> None:
 
     It runs until you press Ctrl-C or send SIGTERM. SIGHUP reloads the settings and certificate, and reopens the log.
     """
-    for name in ("data", "certs", "backup_to"):
-        if flags[name] == "":  # the server would otherwise run without a backup, or in the current folder
-            fail(f"--{name.replace('_', '-')} is empty; check for an unset shell variable", 2)
     budget.share_one_heap()
     hangup.listen()
     # Until it serves, as while it stands by, a server has nothing to finish. But without a handler, the first process

@@ -39,6 +39,8 @@ _CHOICES: Final = {
     "log_level": ("debug", "info", "warning", "error"),
     "engine": ("hashtable", "memory"),
 }
+_NEVER_EMPTY: Final = ("data", "certs", "history", "backup_to", "backup_key_file", "backup_keep", "backup_interval")
+"""The settings for which an empty option or variable would silently move the store, or give it less protection."""
 _OF_PLATFORM: Final = re.compile(
     r"_(?:SERVICE_HOST=|SERVICE_PORT(?:_\w+)?=|PORT=(?:tcp|udp|sctp)://|PORT_\d+_(?:TCP|UDP|SCTP)(?:_\w+)?="
     r"|NAME=/|ENV_\w+=)"
@@ -68,8 +70,17 @@ def read_sources(flags: Mapping[str, Any], environment: Mapping[str, str], file:
 def combined(sources: Sources) -> Settings:
     names = Settings.__annotations__
     given = {name: value for values in sources.values() for name, value in values.items()}
+    _reject_empty(sources)
     checked = {name: _checked(name, names[name], value) for name, value in given.items()}
     return Settings(**with_message_limit(checked))
+
+
+def _reject_empty(sources: Sources) -> None:
+    """Refuse the empty string that an unset shell variable leaves behind, unless another source overrides it."""
+    for name, source in source_of_each(sources).items():
+        if name in _NEVER_EMPTY and source != FILE and sources[source][name] == "":
+            spelling = "--" + name.replace("_", "-") if source == "option" else PREFIX + name.upper()
+            raise SettingsError(f"{spelling} is empty; check for an unset shell variable, or remove the setting")
 
 
 def for_server(sources: Sources) -> Settings:

@@ -132,6 +132,23 @@ def test_a_wrong_setting_is_explained(text, environment, ending):
     assert str(caught.value).endswith(ending)
 
 
+@pytest.mark.parametrize(
+    "name", ["data", "certs", "history", "backup_to", "backup_key_file", "backup_keep", "backup_interval"]
+)
+def test_an_empty_path_or_safety_setting_is_refused(name):
+    variable = f"KVQL_SERVER_{name.upper()}"
+    with pytest.raises(config.SettingsError, match=f"{variable} is empty"):
+        config.load({}, {variable: ""})
+    with pytest.raises(config.SettingsError, match=f"--{name.replace('_', '-')} is empty"):
+        config.load({name: ""}, {variable: "1d"})
+    assert getattr(config.load({name: "1d"}, {variable: ""}), name) == "1d"
+
+
+def test_an_empty_variable_can_turn_off_a_port():
+    Path("server.toml").write_text('http = "localhost:8080"\nbackup_to = ""')
+    assert config.load({}, {"KVQL_SERVER_HTTP": ""}, "server.toml").http == ""
+
+
 @pytest.mark.parametrize("name", ["max_bytes", "query_bytes_max"])
 @pytest.mark.parametrize(("text", "size"), [("2GB", 2 << 30), ("10 kB", 10_240), ("4_000_000", 4_000_000)])
 def test_a_size_can_have_a_unit_as_in_embedded_mode(name, text, size):

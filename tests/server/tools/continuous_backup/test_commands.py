@@ -227,6 +227,7 @@ def test_a_new_store_does_not_replace_the_backup_of_a_lost_one(backup, tmp_path)
     ("options", "message"),
     [
         (["--backup-to", ""], "--backup-to is empty"),
+        (["--backup-to", "file:///backups", "--backup-key-file", ""], "--backup-key-file is empty"),
         (["--backup-to", "backups"], "must begin with file:// or s3://"),
         (["--backup-to", S3], "opt out with --backup-no-encryption"),
     ],
