@@ -95,6 +95,20 @@ def test_sync_creates_users_and_sets_permissions_but_no_passwords(run: Run, tmp_
 
 
 @pytest.mark.long
+def test_sync_keeps_other_grants_and_reports_an_administrator_role(tmp_path: Path) -> None:
+    server = Server(tmp_path).start()
+    try:
+        with server.connect("main") as con:
+            con.executescript('PUT a 1; GRANT ADMIN ON NAMESPACE main TO "user"')
+            con.executescript("CREATE ROLE chiefs; GRANT ADMIN ON NAMESPACE * TO chiefs; GRANT chiefs TO other")
+        done = kvql_server(server, "users", "sync")
+    finally:
+        server.stop()
+    assert (done.returncode, done.stderr.count("still an administrator")) == (0, 1), done.stderr
+    assert "run REVOKE chiefs FROM other" in done.stderr
+
+
+@pytest.mark.long
 def test_a_running_server_needs_the_login_of_an_administrator(tmp_path: Path) -> None:
     server = Server(tmp_path).start()
     try:
