@@ -66,6 +66,18 @@ class Options:
     key: bytes | None = field(default=None, repr=False)
     keep_s: float | None = None
     """How long replaced points stay. None stands for the period that the backup already has."""
+    key_file: str | None = None
+    """The file to watch for the loss of the key. It is None if the key came from a pipe, which can't be read twice."""
+
+    def key_error(self) -> str:
+        """Return why the key file could no longer be used to restore the backup, or an empty string."""
+        try:
+            if self.key_file is None or _key_in(self.key_file) == self.key:
+                return ""
+            cause = f"the key file {self.key_file} now contains a different key"
+        except SettingsError:
+            cause = f"the key file {self.key_file} is missing, unreadable or invalid"
+        return f"{cause}; put the original key back, because the backup cannot be restored without it"
 
 
 def is_url(text: str) -> bool:
@@ -88,8 +100,9 @@ def for_writing(url: str, key_file: str | None, declines: bool, keep: str | None
             f"pass {prefix}key-file FILE, or opt out with {prefix}no-encryption"
         )
     key = _key_in(key_file) if key_file is not None else None
+    watched = key_file if key_file is not None and os.path.isfile(key_file) else None
     try:
-        return Options(address, key, history_ms(keep) / 1000 if keep is not None else None)
+        return Options(address, key, history_ms(keep) / 1000 if keep is not None else None, watched)
     except SettingsError:
         raise SettingsError(f"{prefix}keep must be a duration such as 30d, 1h or 0s, not {keep!r}") from None
 

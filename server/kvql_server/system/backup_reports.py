@@ -30,7 +30,7 @@ class Report(msgspec.Struct, frozen=True):
     device: int | None = None
     """The file system of a backup in a folder."""
     error: str = ""
-    """Why the last attempt to send, or to remove old points, has failed."""
+    """Why the last attempt to send, or to remove old points, has failed, or what is wrong with the key file."""
     lacks: str = ""
 
     def lag_s(self, revision: int, now_s: float) -> float:

@@ -52,7 +52,7 @@ DESCRIPTIONS: Final = {
     "damaged_files": "Number of files in which the server has found corruption since it started.",
     "backup_lag_seconds": "Time since the continuous backup was last up to date, or 0 if it is up to date.",
     "backup_revision": "Latest revision in the continuous backup.",
-    "backup_failed": "1 if the last attempt to update the backup or delete old restore points failed, otherwise 0.",
+    "backup_failed": "1 if the last backup update or cleanup failed, or the key file has lost the key, otherwise 0.",
     "leader": "1 if this server executes statements, or 0 if it is a standby or is waiting for MongoDB.",
     "lag_seconds": "Time since a standby server was last up to date with the leader.",
     "certificate_days": "Number of days until the server's certificate or the CA certificate expires.",

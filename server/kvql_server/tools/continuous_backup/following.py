@@ -39,9 +39,11 @@ _LOG: Final = logging.getLogger("kvql.backup")
 class Writer:
     """The one writer of a backup. It keeps the report in the store's folder up to date."""
 
-    def __init__(self, folder: str, store: str, points: Points, own: Marks, keep_s: float | None) -> None:
-        self.sender = Sender(OsReader(), folder, store, points, own, keep_s)
+    def __init__(self, folder: str, store: str, points: Points, own: Marks, options: Options) -> None:
+        self.sender = Sender(OsReader(), folder, store, points, own, options.keep_s)
         self.upkeep_error = ""
+        self._options = options
+        self._key_error = ""
         self._points = points
         self._own = own
         self._clock = clock_file.join(folder)
@@ -59,7 +61,7 @@ class Writer:
             point=point.number,
             revision=sender.revision,
             current_at=sender.current_at,
-            error=self.upkeep_error,
+            error=self._key_error or self.upkeep_error,
             lacks="; ".join(point.lacks),
         )
         return point
@@ -164,9 +166,23 @@ class Writer:
     def _pause(self, wait: Callable[[float], bool], due_s: float) -> bool:
         """Wait until the next attempt is due or needed. Return whether it is time to end."""
         while not wait(min(EVERY_S, max(0, due_s - time.monotonic()))):
+            self._check_key_file()
             if time.monotonic() >= due_s or self.sender.is_outdated or self._own.requests():
                 return False
         return True
+
+    def _check_key_file(self) -> None:
+        """Report when the key file loses or regains the key. The backup carries on with the key that is in memory."""
+        error = self._options.key_error()
+        if error == self._key_error:
+            return
+        if error:
+            _LOG.error("the backup to %s is at risk: %s", self._points.url, error)
+        else:
+            _LOG.info("the key file %s contains the backup's key again", self._options.key_file)
+        if self._report.error in ("", self._key_error, self.upkeep_error):  # don't hide a failure to send
+            self._write_report(error=error or self.upkeep_error)
+        self._key_error = error
 
     def _show_life(self, ended: threading.Event) -> None:
         """Write signs beside the sender, which may need hours for one point."""
@@ -229,7 +245,7 @@ def writer(folder: str, options: Options, points: Points | None = None) -> Itera
     """Lock a folder for the backup to one URL. Raises ``NoStore`` or ``Locked``."""
     store = read_manifest(OsReader(), folder).store
     with closing(Marks(folder, options.address)) as own:
-        yield Writer(folder, store, points or Points.at(options), own, options.keep_s)
+        yield Writer(folder, store, points or Points.at(options), own, options)
 
 
 def refusal(folder: str, options: Options) -> str:

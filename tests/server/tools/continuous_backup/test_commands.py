@@ -148,6 +148,28 @@ def followers(server):
 
 
 @pytest.mark.long
+def test_a_backup_counts_as_failed_while_its_key_file_has_lost_the_key(backup, tmp_path):
+    key = tmp_path / "key"
+    key.write_bytes(KEY)
+    server = Server(tmp_path, arguments=("--backup-to", backup.url, "--backup-key-file", str(key))).start()
+    try:
+        with server.connect("main") as con:
+            wait_until(lambda: figures(con)["backup_revision"])
+            for lose, cause in ((lambda: key.write_bytes(b"x" * 32), "a different key"), (key.unlink, "is missing")):
+                lose()
+                wait_until(lambda cause=cause: cause in server.logs[0].read_text())
+                con.execute("UPSERT n ?", (cause,))
+                wait_until(lambda: figures(con)["backup_revision"] >= con.last_revision)
+                assert figures(con)["backup_failed"] == 1
+                assert re.search(f"FAILED: the key file .* {cause}", run("status", server.data).output)
+                key.write_bytes(KEY + b"\n")
+                wait_until(lambda: figures(con)["backup_failed"] == 0)
+    finally:
+        server.stop()
+    assert run("verify", backup.url, "--key-file", key).exit_code == 0
+
+
+@pytest.mark.long
 def test_a_server_starts_and_watches_its_follower(backup, tmp_path):
     server = Server(tmp_path, arguments=("--backup-to", backup.url, "--backup-interval", "300ms")).start()
     try:
