@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import signal
+import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
@@ -22,6 +23,7 @@ from tests.server.engines.mongodb.mongodb import running
 from tests.server.frontends.postgres.port import POSTGRES, connect
 from tests.server.frontends.postgres.test_engines import count_together, keep_json
 from tests.server.frontends.postgres.test_statements import fails, firsts
+from tests.server.statements.purging.stores import holders
 from tests.servers import ADMIN, BIN, PASSWORD, WAIT_S, Server, TwoServers, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("engines-table")]
@@ -309,6 +311,22 @@ def test_the_postgres_port_on_mongodb(stores):
         count_together(one, other)
         keep_json(one, other)
         other.execute("DROP NAMESPACE t PURGE")
+
+
+@pytest.mark.parametrize(("engine", "period"), [("etcd", "within 5 minutes"), ("mongodb", "at least an hour")])
+def test_a_purge_reports_how_long_the_values_remain(stores, engine, period, tmp_path):
+    address, servers = stores(engine)
+    with servers[0].connect() as con:
+        for drop in ("DROP NAMESPACE vault", "DROP TABLE vault", "DROP NAMESPACE vault; DROP NAMESPACE vault"):
+            *earlier, last = drop.split(";")
+            con.executescript(";".join(["INSERT INTO vault VALUES ('pw', 'hush-hush')", *earlier]))
+            [notice] = con.execute(f"{last} PURGE").notices
+            assert "vault dropped, but its values remain" in notice.message and period in notice.message
+        if engine == "etcd":
+            assert "VACUUM" in notice.hint
+            con.execute("VACUUM")
+    subprocess.run([BIN / "kvql-server", "backup", address, tmp_path / "backup"], check=True, timeout=WAIT_S)
+    assert holders(tmp_path / "backup", "hush-hush") == []
 
 
 class Workers:

@@ -5,6 +5,7 @@ The quick tests run each script once: in a folder, or on a server if it needs on
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -54,6 +55,8 @@ def _erases(path: Path) -> bool:
 
 
 def _same(transcript: str, expected: str, engine: str) -> None:
+    if engine in ("etcd", "mongodb"):  # tests/docs/test_engines_table.py checks this notice
+        transcript = re.sub(r"NOTICE: (.* dropped), but its values remain .*(\nHINT: .*VACUUM.*)?", r"\1", transcript)
     if engine == "mongodb":
         transcript, expected = comparable(transcript), comparable(expected)
     assert transcript == expected

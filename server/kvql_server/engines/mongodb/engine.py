@@ -136,6 +136,7 @@ class MongoEngine:
         has_local_indexes=False,
         limits_history_size=False,
         rewrites_files=False,
+        keeps_purged_values=True,
         value_bytes_max=4 << 20,  # a record of the log has the old value and the new one, and perhaps an evicted one
         scrubs_rows=True,
     )

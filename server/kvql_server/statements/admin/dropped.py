@@ -73,9 +73,9 @@ async def drop(transaction: Transaction, call: Call) -> Result:
     if found is None or entry is None:
         from kvql_server.model import common_errors
 
-        if command.purge and await _purge(transaction, call, name):
-            return Result()
         noun = "table" if command.table else "namespace"
+        if command.purge and await _purge(transaction, call, name):
+            return Result(notices=_remaining_values(call, noun, name))
         if command.if_exists:
             error = common_errors.as_missing(common_errors.missing_namespace(noun, name), noun, own_name(name))
             return Result(notices=[common_errors.skipped(error, call.dialect)])
@@ -142,12 +142,29 @@ async def put_away(
         return [
             WarningNotice(f"the disk is full, so {found.noun} {name} was removed permanently and cannot be restored")
         ]
+    if purge:
+        return _remaining_values(call, found.noun, name)
     if not keep_us or not call.dialect.suggests_undo:
         return []
     time = display(timedelta(microseconds=keep_us))
     if call.settings.max_bytes:
         time += ", unless the store becomes full"
     return [Notice(f"{found.noun} {name} dropped; it can be restored for {time}", restoring(name))]
+
+
+def _remaining_values(call: Call, noun: str, name: str) -> list[Notice]:
+    """Return a notice if the engine can't erase a purged namespace at once."""
+    if not call.engine.abilities.keeps_purged_values or is_temporary(name):
+        return []
+    start = f"{noun} {name} dropped, but its values remain"
+    if not call.engine.abilities.rewrites_files:
+        return [Notice(f"{start} in MongoDB for the longest history period of any namespace, and at least an hour")]
+    interval = display(timedelta(seconds=call.settings.checkpoint_interval_s))
+    message = (
+        f"{start} in new backups until the next checkpoint (within {interval}), "
+        "and in etcd until it is compacted after that"
+    )
+    return [Notice(message, "to keep the values out of your next backup, run VACUUM as an administrator")]
 
 
 async def _purge(transaction: Transaction, call: Call, name: str) -> bool:
