@@ -433,6 +433,7 @@ def _copy_earlier(target: str, to: str, as_of: str, *, is_partial: bool) -> None
     _report_written("backup", to, done)
     if empty:
         click.echo(f"these namespaces were left empty because their history is too short: {', '.join(empty)}", err=True)
+    _report_access(to)
 
 
 def _exit_at_sigterm() -> None:
@@ -616,6 +617,28 @@ def restore(url: str, to: str, key_file: str | None, as_of: str | None, partial:
     _report_written("restored store", to, done)
     click.echo(f"used the restore point from {timestamp_text(from_micros(done.point.time))}")
     _warn(done.warnings)
+    if as_of is not None:
+        _report_access(to)
+
+
+def _report_access(folder: str) -> None:
+    """Show who can read a copy of an earlier state, because later revocations are missing from it."""
+    from kvql_server.engines.disk import manifest
+    from kvql_server.engines.disk.os_files import OsReader
+    from kvql_server.tools.stored_pairs import Loaded
+
+    reader = OsReader()
+    with _exit_codes(folder), closing(Loaded(reader, folder, manifest.read(reader, folder))) as loaded:
+        users = loaded.users()
+        public = loaded.public_namespaces()
+    if users or public:
+        warning = (
+            "this is an earlier state, so access that you have since taken away may be back; "
+            "review the users, their privileges and the public namespaces before clients connect"
+        )
+        _warn([warning])
+        click.echo(f"users: {', '.join(users) or 'none'}", err=True)
+        click.echo(f"public namespaces: {', '.join(public) or 'none'}", err=True)
 
 
 def _refuse_folder(source: str, to: str, as_of: str | None) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import NamedTuple
 
-from kvql_server.catalog.records import DROPPED, NAMESPACE, Dropped, Namespace, decode
+from kvql_server.catalog.records import DROPPED, NAMESPACE, PUBLIC, USER, Dropped, Namespace, decode
 from kvql_server.collections.checking import disagreements
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.engines.disk.files import Reader
@@ -18,6 +18,7 @@ from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.python_gc_tuning import without_collector
 from kvql_server.system.clock import Clock
 from kvql_server.tools.content_hash import content_hash
+from kvql_server.tools.stored_catalog import namespaces, with_prefix
 from kvql_server.tools.verify.check_rows import BrokenRow, RowsCheck
 
 
@@ -66,6 +67,13 @@ class Loaded:
             if record.has_collections:
                 for collection, reason in disagreements(*map(self._pairs, record.storages(record.storage_of(name)))):
                     yield BrokenRow(name, collection, reason)
+
+    def users(self) -> list[str]:
+        return [key.removeprefix(USER) for key, _ in with_prefix(self._store, SYSTEM_NAMESPACE, USER)]
+
+    def public_namespaces(self) -> list[str]:
+        found = namespaces(self._store).values()
+        return sorted(one.name for one in found if PUBLIC in one.record.options and not one.is_dropped)
 
     def period_ahead(self, clock: Clock) -> range:
         """See ``base.Engine.period_ahead``."""

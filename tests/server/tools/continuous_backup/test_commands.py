@@ -169,6 +169,20 @@ def test_a_backup_counts_as_failed_while_its_key_file_has_lost_the_key(backup, t
     assert run("verify", backup.url, "--key-file", key).exit_code == 0
 
 
+def test_a_restore_to_an_earlier_state_reports_who_has_access(con, data, backup, tmp_path):
+    con.execute("CREATE USER ex PASSWORD 'four words, not a name'")
+    con.execute("CREATE NAMESPACE hr WITH (public = TRUE)")
+    earlier = con.last_revision
+    backup.send(data)
+    con.executescript("ALTER NAMESPACE hr SET (public = FALSE); DROP USER ex")
+    backup.send(data)
+    done = run("restore", backup.url, tmp_path / "earlier", "--as-of", earlier)
+    assert done.exit_code == 0 and done.stderr.endswith("users: ex\npublic namespaces: hr\n"), done.output
+    assert run("restore", backup.url, tmp_path / "latest").stderr == ""
+    copied = run("backup", data, tmp_path / "copy", "--as-of", earlier)
+    assert copied.exit_code == 0 and copied.stderr.endswith("users: none\npublic namespaces: hr\n"), copied.output
+
+
 @pytest.mark.long
 def test_a_server_starts_and_watches_its_follower(backup, tmp_path):
     server = Server(tmp_path, arguments=("--backup-to", backup.url, "--backup-interval", "300ms")).start()
