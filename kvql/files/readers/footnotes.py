@@ -8,8 +8,7 @@ numbers, so it is only left out if the user asks for that with the option ``tota
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
-from itertools import pairwise
+from itertools import pairwise, starmap
 from typing import Final
 
 from kvql.files.readers.blocks import Block, Row, is_blank, length
@@ -51,24 +50,29 @@ def first_note(last: Block) -> Row | None:
 def first_of_summary(last: Block, width: int) -> Row | None:
     """Return the row at which a summary begins in the last block of a table, or None if there is none.
 
-    A summary follows an empty line, each of its rows has a label such as ``Max``, and one is an average or a total."""
+    A summary follows an empty line. Its rows have labels such as ``Max`` in one column, and one of them is an average
+    or a total."""
     final = last.only([len(last) - 1])
-    if not _is_labelled(_STATISTIC, [final.column(at)[0] for at in range(width)]):
+    column = next((at for at in range(width) if _is_label(_STATISTIC, final.column(at)[0])), None)
+    if column is None:
         return None  # the usual case, in which no row has to be parsed again
     rows = [*map(last.row, range(max(0, len(last) - _ROWS_MAX), len(last)))]
-    start = len(rows) - 1
-    while start and not _is_apart(rows[start - 1], rows[start]):
-        start -= 1
-    data, summary = rows[:start], rows[start:]
-    if not data or not all(_is_labelled(_STATISTIC, row.cells) for row in summary):
-        return None
-    if any(_is_labelled(_AVERAGE, row.cells) for row in data):
+    labels = ["".join(row.cells[column : column + 1]) for row in rows]
+    start = None
+    for at in reversed(range(1, len(rows))):
+        if not _is_label(_STATISTIC, labels[at]):
+            break
+        if _is_apart(rows[at - 1], rows[at]):
+            start = at
+    if start is None or (start > 1 and all(starmap(_is_apart, pairwise(rows[:start])))):
+        return None  # an empty line means nothing if every row has one
+    if any(_is_label(_AVERAGE, label) for label in labels[:start]):
         return None  # the word is data, as in a column of ratings
-    return summary[0] if any(_is_labelled(_AVERAGE_OR_TOTAL, row.cells) for row in summary) else None
+    return rows[start] if any(_is_label(_AVERAGE_OR_TOTAL, label) for label in labels[start:]) else None
 
 
-def _is_labelled(label: str, cells: Sequence[str]) -> bool:
-    return any(len(cell) < _LABEL_MAX and re.fullmatch(label, cell) for cell in cells)
+def _is_label(pattern: str, cell: str) -> bool:
+    return len(cell) < _LABEL_MAX and re.fullmatch(pattern, cell) is not None
 
 
 def _is_apart(above: Row, row: Row) -> bool:

@@ -35,6 +35,7 @@ from kvql.language.names import counted, short
 from kvql.result import Notice, WarningNotice
 from kvql.values import Type, date_texts
 from kvql.values.date_texts import SERIALS, TIMESTAMP
+from kvql.values.texts import shorten
 
 _MARKED: Final = {
     ".": {Spelling.COMMA_THREE},
@@ -290,7 +291,10 @@ class ColumnInference:
     def _of_measures(self) -> Reading:
         """Cells such as ``5 kg`` can be stored as they are, but ``9 kg`` would sort after ``12 kg``."""
         hint = join_hints([self._suffix_hint(), self._text_hint()])
-        cause = f"cells such as {self._seen.example({TEXT})} are numbers with a suffix"
+        first = self._seen.example({TEXT})
+        suffixed = [cell for cell in (first.cell, *self._seen.odd_cells) if numbers.without_measure(cell)[1]]
+        shown = shorten(suffixed[0]) if suffixed and suffixed[0] != first.cell else first
+        cause = f"cells such as {shown} are numbers with a suffix"
         self._findings.undecided[self._name] = Undecided(self._name, cause, hint, may_store=True)
         return Reading(Type.TEXT)
 

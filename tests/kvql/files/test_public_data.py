@@ -132,6 +132,7 @@ def test_the_notes_below_a_table_are_skipped(load, notes, end):
     [
         ",,\n,17.2,AVG\n,8.6,MAX",
         "\nAverage,5.7,",
+        "\nAverage,5.7,\n\nMax,8.6,",
         "\nGrand Total,6.1,",
         "Total,17.2,\nMean,5.7,",
         "\nMedian,5.7,\n\nSource: ONS",
@@ -148,6 +149,9 @@ def test_a_summary_below_a_table_needs_the_option_for_totals(load, summary):
 def test_ordinals_are_undecided_if_they_would_sort_wrongly(load):
     write(load, ["1st", "2nd", "3rd"])
     assert values(load, "SELECT c FROM 'a.tsv' GROUP BY c ORDER BY c") == ["1st", "2nd", "3rd"]
+    write(load, ["1st", "2nd", "10th", "K"])
+    with pytest.raises(kvql.Error, match="cells such as '10th'"):
+        values(load, "SELECT c FROM 'a.tsv' ORDER BY c")
     write(load, ["1st", "2nd", "100th"])
     option = first_option(load, "SELECT c FROM 'a.tsv' ORDER BY c")
     assert values(load, f"SELECT c FROM 'a.tsv' {option} ORDER BY c") == [1, 2, 100]
@@ -158,7 +162,16 @@ def test_a_total_of_nested_subtotals_is_refused(load):
     assert "line 8 looks like a total" in message and "2 times as much" in message
 
 
-@pytest.mark.parametrize("rows", ["Good,5\nPoor,3\nAverage,4", "Ann,1\n\nMax,2", "Average,1\nGood,7\n\nAverage,3"])
+@pytest.mark.parametrize(
+    "rows",
+    [
+        "Good,5\nPoor,3\nAverage,4",
+        "Ann,1\n\nMax,2",
+        "a,Y\n\nb,N\nAverage,Y",
+        "a,Low\n\nb,High\n\nc,Average",
+        "Average,1\nGood,7\n\nAverage,3",
+    ],
+)
 def test_a_row_that_may_be_data_is_not_a_summary(load, rows):
     assert len(load(f"name,n\n{rows}\n").values) == len(rows.split())
 
