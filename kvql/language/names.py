@@ -234,7 +234,8 @@ def is_clear_slip(name: str, known: str) -> bool:
     """Return whether ``name`` is so surely a typing error for ``known`` that it shouldn't be accepted as a new name.
 
     Many slips give another ordinary name, and those don't count: a different first or last letter (``hosts`` and
-    ``posts``, ``user`` and ``users``), or a changed letter in a short word (``roles`` and ``rules``).
+    ``posts``, ``cars`` and ``cards``), an extra letter that isn't doubled (``contacts`` and ``contracts``), or a
+    changed letter in a short word (``roles`` and ``rules``).
     """
     typed = name.lower()
     meant = known.lower()
@@ -242,9 +243,13 @@ def is_clear_slip(name: str, known: str) -> bool:
         return False
     if sorted(typed) == sorted(meant):  # two letters were swapped, or only the case differs
         return True
-    if typed[0] != meant[0] or typed[-1] != meant[-1]:
+    if len(typed) > len(meant):
+        return any(typed == meant[: at + 1] + meant[at:] for at in range(len(meant)))
+    typed_stem = typed.removesuffix("s")
+    meant_stem = meant.removesuffix("s")
+    if typed_stem == meant_stem or typed[0] != meant[0] or typed_stem[-1:] != meant_stem[-1:]:
         return False
-    return len(typed) != len(meant) or len(meant) > _SHORT_WORD_MAX
+    return len(typed) < len(meant) or len(meant) > _SHORT_WORD_MAX
 
 
 def _are_series(one: str, other: str) -> bool:

@@ -56,7 +56,21 @@ def test_a_typo_in_a_batch_creates_no_namespace():
 
 @pytest.mark.parametrize(
     "names",
-    ["orders orders2", "user users", "users user", "a b", "hosts posts", "logs blogs", "roles rules", "stagea stageb"],
+    [
+        "orders orders2",
+        "user users",
+        "users user",
+        "a b",
+        "hosts posts",
+        "logs blogs",
+        "roles rules",
+        "stagea stageb",
+        "contacts contracts",
+        "employees employers",
+        "cards cars",
+        "states stats",
+        "stores stories",
+    ],
 )
 def test_a_similar_name_is_created(names):
     with connect(":memory:", autocommit=True) as connection:
