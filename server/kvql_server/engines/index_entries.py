@@ -32,7 +32,7 @@ transaction cannot use the index, and if it has used it, it cannot commit."""
 ENTRY_BYTES: Final = 60
 """The approximate memory of an entry in bytes, without its characters."""
 _MANY: Final = 16
-_SIFTED_MAX: Final = 100_000
+SIFTED_MAX: Final = 100_000
 """A sieve is ignored for a range with more entries, because other requests would wait too long."""
 _SIEVES_MAX: Final = 1024
 """The number of ranges whose sifted entries an index remembers."""
@@ -455,8 +455,8 @@ class Index:
             if changed_meanwhile is not None and has_only_needless(changed_meanwhile):
                 self._sifted[question] = max(searched_at, revision), kept
                 return kept
-        entries = self.entries.page(start, end, _SIFTED_MAX)
-        if len(entries) == _SIFTED_MAX:
+        entries = self.entries.page(start, end, SIFTED_MAX)
+        if len(entries) == SIFTED_MAX:
             return entries
         kept = list(filterfalse(needless.match, entries))
         # otherwise the entries may have been different at ``revision``

@@ -18,7 +18,17 @@ from typing import Any, Final, Protocol, TypeAlias
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Duplicate, IndexUnchanged, NoDuplicates, Write
-from kvql_server.engines.index_entries import AFTER, Definition, Found, Index, Search, entries_of_pair, is_null
+from kvql_server.engines.index_entries import (
+    AFTER,
+    SIFTED_MAX,
+    Definition,
+    Found,
+    Index,
+    Search,
+    Sieve,
+    entries_of_pair,
+    is_null,
+)
 from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.engines.unique import Check, keeps_unique_values
 
@@ -236,7 +246,14 @@ class Indexes:
         """Estimate the number of entries in the ranges now, or return None if the index does not exist. In doubt the
         estimate is too low. A server reads no file for it, and any of its threads may call this."""
         index = self._of.get(namespace, {}).get(search.name)
-        return None if index is None else _estimated(self._known(index), search.ranges)
+        if index is None:
+            return None
+        entries = self._known(index)
+        ranges = search.ranges
+        if search.sieve is not None:
+            emptied = [one for one in search.sieve.ranges if _is_emptied(index, one, search.sieve)]
+            ranges = tuple([one for one in ranges if one not in emptied])
+        return _estimated(entries, ranges)
 
     def distinct(self, namespace: str, name: Hashable) -> tuple[float, ...]:
         """Estimate the number of different values in the first field of an index, in its first two, and so on. Return
@@ -343,6 +360,14 @@ class Indexes:
         if self._unused and not self._unused[-1].drop_some():
             self._unused.pop()
         return bool(self._unused)
+
+
+def _is_emptied(index: Index, span: tuple[str, str], sieve: Sieve) -> bool:
+    """Guess whether a sieve lets none of the entries of a range through, from the first one."""
+    if index.is_stored or not index.complete:
+        return True  # a sample would have to be read from a file
+    first = index.entries.sample(*span)
+    return first is None or (sieve.needless.match(first) is not None and index.entries.count((span,)) < SIFTED_MAX)
 
 
 def _estimated(entries: SortedTexts, ranges: Sequence[tuple[str, str | None]]) -> int:

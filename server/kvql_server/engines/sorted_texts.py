@@ -113,6 +113,15 @@ class SortedTexts:
                 total += max(0, sum(map(len, lists)) - bisect_left(lists[0], start) - after)
         return total
 
+    def sample(self, start: str, end: str) -> str | None:
+        """Return the first text of a range, or None if it is empty. Any thread may call this for an estimate."""
+        at = bisect_right(self._lows, start) - 1
+        for texts in self._lists[at : at + 2]:
+            first = bisect_left(texts, start)
+            for text in texts[first : first + 1]:
+                return text if text < end else None
+        return None
+
     def distinct(self) -> tuple[float, ...]:
         """Return the figures of ``index_figures`` for the entries of an index, or none if they are not known."""
         lists = list(filter(None, self._lists))

@@ -207,8 +207,6 @@ def expected(transaction: Transaction, namespace: str, lookup: Lookup) -> float:
     file for this."""
     total = 0
     for search in filter(None, (lookup.search, lookup.others)):
-        if search.sieve is not None:  # it usually lets nothing through
-            search = search._replace(ranges=tuple([one for one in search.ranges if one not in search.sieve.ranges]))
         count = transaction.indexes.count(namespace, search)
         if count is None or count > search.limit:
             return inf

@@ -80,6 +80,15 @@ def test_every_spelling_is_found_between_writes(seed, tmp_path):
             check(con, "g = 7 AND" if is_compound else "")
 
 
+def test_another_index_is_preferred_if_the_times_have_another_spelling():
+    times = [SPELLINGS[0](START + timedelta(minutes=step)) for step in range(900)]
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.executemany("PUT ? ?", [(f"k{step}", {"at": at, "u": step}) for step, at in enumerate(times)])
+        con.executescript("CREATE INDEX ON main (at); CREATE INDEX ON main (u)")
+        plan = con.execute("EXPLAIN SELECT key FROM main WHERE at = '2026-03-01T00:07:00+00:00' AND u = 7").fetchall()
+        assert "index main (u)" in str(plan)
+
+
 def test_an_older_snapshot_finds_a_spelling_that_has_since_gone(tmp_path):
     query = "SELECT key FROM main WHERE at > '2026-03-01T12:00:00Z'"
     with kvql.connect(tmp_path / "s", autocommit=True) as writer, kvql.connect(tmp_path / "s") as reader:
