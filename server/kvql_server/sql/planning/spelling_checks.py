@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql_server.sql.expressions.library.type_mismatch_detection import time_of
+from kvql_server.sql.expressions.library.type_mismatch_detection import has_bound
 from kvql_server.sql.expressions.trees import Node, Slot, walk
 from kvql_server.sql.expressions.weights import COMPARISONS
 from kvql_server.sql.planning import column_lineage
@@ -48,7 +48,8 @@ def of_sort(
             continue
         operands = _operands_beside(key, conditions) + _operands_in_scans(key, rows)
         has_number = any(map(is_written_number, operands))
-        if has_number or any(time_of(one.peek()) for one in operands if one.op == pb.OP_CONSTANT):
+        # A cached plan is only reused for constants with the same answer to ``has_bound`` (``doubts.reads_times``).
+        if has_number or has_bound(*[one.peek() for one in operands if one.op == pb.OP_CONSTANT]):
             from kvql_server.sql.operators import mixed_values
 
             make = mixed_values.of_sorted_numbers if has_number else mixed_values.of_sorted_times

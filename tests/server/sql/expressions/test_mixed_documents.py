@@ -205,6 +205,15 @@ def test_an_extreme_that_would_disagree_with_its_filter_is_refused(path):
             assert answer(con, Query("SELECT max(p)", [], [])) == ["950.5"]  # two stored strings compare as text
 
 
+def test_a_plan_for_a_month_checks_the_order_of_times_too():
+    query = "SELECT key FROM main WHERE at > ? ORDER BY at LIMIT 1"
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute('PUT a {"at": "2026-01-31T12:00:00Z"}, b {"at": "2026-01-31T13:30:00+02:00"}')
+        for _ in range(policy.AFTER + 3):
+            assert answer(con, Query(query, ["2026-02"], [])) == []
+        assert answer(con, Query(query, ["2026-01-01T00:00:00Z"], [])) == REFUSED
+
+
 def test_a_number_never_misses_the_padded_key_of_a_table():
     with kvql.connect(":memory:", autocommit=True) as con:
         con.executescript('CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (7); PUT o1 {"buyer": 7}')
