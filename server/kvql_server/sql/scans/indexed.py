@@ -268,7 +268,7 @@ class Rounds:
     __slots__ = ("_count", "_later", "_null_starts", "_tied", "_wanted", "nulls_ahead", "search", "seen", "turned")
 
     def __init__(self, search: Search, tied: int, wanted: int, count: Callable[[], int]) -> None:
-        self.search = search._replace(limit=wanted)
+        self.search = Search(search.name, search.ranges, wanted, search.order)
         self.seen: set[str] = set()
         self.turned = 0
         """The number of rows to take from the other end of the last ties, as for ``ORDER BY a, b DESC``, or 0."""

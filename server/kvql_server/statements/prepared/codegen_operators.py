@@ -20,7 +20,7 @@ from kvql_server.catalog.records import PRIMARY_KEY, Index
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import AFTER_NULL, PART, Search
 from kvql_server.request.memory import weight
-from kvql_server.sql.expressions.access_path import Path
+from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.date_string_comparisons import is_other_date
@@ -719,8 +719,9 @@ def _in_order(
         rounds.move_nulls(lookup.equal)
     while True:
         found = io.find(storage, rounds.search)
-        for keys in rounds.keys(found):
-            yield from io.by_keys(storage, list(filter(path.holds, keys)), io.look_up)
+        if found.keys or found.changed:  # the search for NULLs usually finds nothing
+            for keys in rounds.keys(found):
+                yield from io.by_keys(storage, keys if path is FULL else list(filter(path.holds, keys)), io.look_up)
         if not rounds.advance(found.rest):
             return
         io.left -= 1
