@@ -111,7 +111,7 @@ class PairMerge:
                 outcome = _joined(total, outcome, replaces=is_other)
             total = outcome
             if len(episodes) > 1:
-                state = _entry(outcome, episode, state)
+                state = entry_after(outcome, episode.before, state)
         return total
 
     async def _of_episode(
@@ -311,10 +311,10 @@ def _joined(newer: Outcome, older: Outcome, *, replaces: bool) -> Outcome:
     )
 
 
-def _entry(outcome: Outcome, episode: Episode, state: Entry | None) -> Entry | None:
-    """Return the pair after the undo of an episode, with the revision and the age of the row that it is then."""
+def entry_after(outcome: Outcome, earlier: Entry | None, state: Entry | None) -> Entry | None:
+    """Return a merged pair, with the revision and age of its ``state``, or of the ``earlier`` row if that is back."""
     if outcome.value is GONE:
         return None
-    origin = episode.before if outcome.is_earlier else state
+    origin = (earlier or state) if state is None or outcome.is_earlier else state
     assert origin is not None
     return WholeEntry(outcome.value, origin.revision, origin.version, origin.created_at, 0, "", "", outcome.expires_at)

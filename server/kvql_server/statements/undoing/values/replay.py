@@ -35,7 +35,7 @@ from kvql_server.statements.undoing.values import removals, write_summaries
 from kvql_server.statements.undoing.values.later import Later
 from kvql_server.statements.undoing.values.merge_rules import Rules
 from kvql_server.statements.undoing.values.pair_history import PairHistory
-from kvql_server.statements.undoing.values.pairs import GONE, Outcome, PairMerge
+from kvql_server.statements.undoing.values.pairs import GONE, Outcome, PairMerge, entry_after
 from kvql_server.statements.undoing.values.trails import EXPIRY, Episode, Place, Step, Trails
 from kvql_server.statements.undoing.values.value_merge import Documents
 
@@ -331,7 +331,8 @@ class RowMerge:
                 outcome = await self._merge_group(trails, merges, state, None if is_unwritten else staying, time)
                 if outcome is not None:
                     replaces |= is_last and outcome.replaces
-                    state = _state_after(outcome, own, state)
+                    earlier = next((episode.before for episode in own if episode.before), None)
+                    state = entry_after(outcome, earlier, state)
         if state is base or not segments:
             return None
         return Outcome(GONE) if state is None else Outcome(state.value, state.expires_at, replaces=replaces)
@@ -362,17 +363,15 @@ class RowMerge:
         self, trails: Trails, merges: Merges, now: Entry | None, steps: list[Step] | None, time: int
     ) -> Outcome | None:
         request = max([episode.request or KEEPING for episode, _ in merges])
-        outcome = await self._merge(
-            request, self._rules(request.choice)._replace(trails=trails), merges, now, steps, time
-        )
+        rules = self._rules(request.choice)._replace(trails=trails)
+        outcome = await self._merge(request, rules, merges, now, steps, time)
         may_fail = request.undo == self._commits.requests.own and not self._commits.skips
         last = self.verdicts[-1].outcome
         if request.choice.action == _ON.FAIL and last is not None and last.conflict and not may_fail:
             self.verdicts.pop()  # the user has not chosen anything for this conflict
             request = request._replace(choice=request.choice._replace(action=_ON.MERGE))
-            return await self._merge(
-                request, self._rules(request.choice)._replace(trails=trails), merges, now, steps, time
-            )
+            rules = self._rules(request.choice)._replace(trails=trails)
+            return await self._merge(request, rules, merges, now, steps, time)
         return outcome
 
     async def _merge(
@@ -412,15 +411,6 @@ def _fused(changes: list[Episode | None], alterations: Iterable[int]) -> list[Ep
             else:
                 found.append(change._replace(revisions=(change.until,)))
     return [episode for episode in found if episode.before or episode.after]
-
-
-def _state_after(outcome: Outcome, episodes: list[Episode], state: Entry | None) -> Entry | None:
-    if outcome.value is GONE:
-        return None
-    earlier = next((episode.before for episode in episodes if episode.before), None)
-    origin = (earlier or state) if state is None or outcome.is_earlier else state
-    assert origin is not None
-    return WholeEntry(outcome.value, origin.revision, origin.version, origin.created_at, 0, "", "", outcome.expires_at)
 
 
 def _is_same(one: Entry | None, other: Entry | None) -> bool:
