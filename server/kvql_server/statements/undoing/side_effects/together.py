@@ -21,7 +21,7 @@ def follow_withdrawn(catalogs: Sides[Definitions], changed: list[Id], report: Re
         successor = after.named.get(table.name)
         if successor is None or successor.id not in changed or table.record.view is not None:
             continue
-        withdraw(successor.id, table.name, f"it has replaced a {_kind(table)} that cannot come back")
+        withdraw(successor.id, table.name, f"it has replaced a {table.record.noun} that cannot come back")
         # the rows of the successor were written for the successors of the parents
         for parent in _parents(before, table):
             if parent.id in dropped and parent.name in after.named:
@@ -40,10 +40,6 @@ def follow_withdrawn(catalogs: Sides[Definitions], changed: list[Id], report: Re
 
 def _parents(catalog: Definitions, table: Relation) -> list[Relation]:
     return [catalog.named[key.parent] for key in table.record.foreign_keys if key.parent in catalog.named]
-
-
-def _kind(table: Relation) -> str:
-    return table.record.noun
 
 
 def displaced(catalogs: Sides[Definitions], report: Report) -> list[Relation]:

@@ -179,7 +179,7 @@ class CollectionUndo:
         turn = self._commits.call.work.turn
         trail = await self._heads.of(key)
         loss = removals.lost_by_expiry(self._commits, self._heads, key, trail)
-        others = [step for step in trail if self._heads.stays(key, step.revision)]
+        others = [step for step in trail if not self._heads.reverts(key, step.revision)]
         steps = await removals.standing(self._heads, others, first.until, turn)
         removed_at = await removals.last_intended(self._heads, steps, self._transaction.time, turn, loss)
         is_written = any(step.revision > first.until and not step.is_expiry for step in trail)
@@ -286,7 +286,7 @@ class CollectionUndo:
         steps = []
         key = collection.key + layout.SEPARATOR + place
         for step in await trails.of(key):
-            if step.revision <= since or not trails.stays(key, step.revision):
+            if step.revision <= since or trails.reverts(key, step.revision):
                 continue
             if not (loss and step.before and step.before.revision <= loss.head.revision < step.revision):
                 steps.append(step)

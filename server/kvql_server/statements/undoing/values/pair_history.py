@@ -88,7 +88,7 @@ class PairHistory:
             elif not self.is_empty:
                 steps = await trails.of(self._key)
             self._staying = [
-                one for one in steps if one.revision > first.until and trails.stays(self._key, one.revision)
+                one for one in steps if one.revision > first.until and not trails.reverts(self._key, one.revision)
             ]
         return self._staying
 

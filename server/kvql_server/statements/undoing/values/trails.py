@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql_server.collections.layout import SEPARATOR
 from kvql_server.engines.base import MEMBERS as OF_MEMBERS
-from kvql_server.engines.base import Change, Entry, Page, Put, Removed, WholeEntry, members_storage
+from kvql_server.engines.base import Entry, Page, Put, Removed, WholeEntry, members_storage
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model import write_metadata
 from kvql_server.model.sameness import is_same_value
@@ -202,12 +202,8 @@ class Trails:
         return shown
 
     def reverts(self, key: str, revision: int) -> bool:
-        """Return whether the statement undoes a change of a pair."""
+        """Return whether the statement undoes a change of a pair. The merge must respect any other change."""
         return self.is_chosen(revision) if self._reverted is None else revision in self._reverted.get(key, ())
-
-    def stays(self, key: str, revision: int) -> bool:
-        """Return whether a change of a pair counts as other work, which the merge must respect."""
-        return not self.reverts(key, revision)
 
     @property
     def is_range(self) -> bool:
@@ -347,8 +343,9 @@ class Trails:
         No episode of a mixed part goes across one of the sorted revisions in ``boundaries``."""
         commits = self._commits
         if not commits.is_mixed:
+            span = commits.before, commits.last, commits.began_at
             async for changes in commits.changes(self.storage):
-                yield [(one.key, [self.episode_of(one)]) for one in changes]
+                yield [(one.key, [Episode(one.previous, one.entry, *span)]) for one in changes]
             return
         async for page in self.changed():
             found = [(key, self.episodes_in(key, steps, boundaries)) for key, steps in page]
@@ -375,10 +372,6 @@ class Trails:
             async for piece in self._work.pieces(groups):
                 self._known = {key: self._steps(states) for key, states in piece if key not in staying}
                 yield list(self._known.items())
-
-    def episode_of(self, change: Change) -> Episode:
-        commits = self._commits
-        return Episode(change.previous, change.entry, commits.before, commits.last, commits.began_at)
 
     def episodes_in(self, key: str, steps: list[Step], boundaries: Sequence[int] = ()) -> list[Episode]:
         """Trails can begin before the part, but the chosen commits there are reverted by an older part."""

@@ -395,8 +395,6 @@ class Rows(Documents):
         return Merged(self._completed(row, old), _changed_later("the type of column", clashes), clashes)
 
     async def kept(self, now: Entry, before: Entry | None) -> Merged:
-        if not self.changes_all:
-            return Merged(now.value)
         return await self._with(now, {}, None if before is None else self._before.cells(before), [])
 
     async def merged(self, before: Entry, after: Entry, now: Entry, later: Later) -> Merged:
