@@ -109,12 +109,7 @@ class SchemaUndo:
         for sides in states:
             *_, last = filter(None, sides)
             if not (user.is_admin or last.belongs_to(user)):
-                message = f"permission denied to undo {self._commits.title}"
-                raise errors.error(
-                    errors.PERMISSION_DENIED,
-                    message,
-                    hint="the undo would change a schema or type that belongs to another user",
-                )
+                raise self._commits.denied("the undo would change a schema or type that belongs to another user")
 
     # ── before the tables ─────────────────────────────────────────────────────────────────────────────────────
 

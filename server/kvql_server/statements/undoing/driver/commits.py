@@ -339,6 +339,9 @@ class Commits:
     def missing(self, reason: str, hint: str = _LIST) -> Error:
         return errors.error(errors.COMPACTED, f"cannot undo {self.title}: {reason}", hint=hint)
 
+    def denied(self, hint: str) -> Error:
+        return errors.error(errors.PERMISSION_DENIED, f"permission denied to undo {self.title}", hint=hint)
+
     async def skip_erasure(self) -> None:
         """Handle commits with nothing to undo. Raise 72000 unless they are just the line of an erased table."""
         if self.user.is_admin and self.last == self.before + 1:

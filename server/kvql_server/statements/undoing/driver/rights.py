@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from kvql import errors
-from kvql.errors import Error
 from kvql_server.catalog.auth import ADMIN, NAMES, WRITE, Rights, lacking, refused, rights_on
 from kvql_server.model.history_horizon import before_access
 from kvql_server.statements.undoing.catalog import sequences
@@ -31,7 +29,7 @@ async def check(commits: Commits, changed: list[Id]) -> list[Need]:
         new = after.live.get(id)
         is_renamed = new is not None and new.name != old.name
         if is_renamed and not await commits.call.access.may_create(commits.transaction, commits.user):
-            raise _denied(commits, commits.call.access.creation_hint(commits.user))
+            raise commits.denied(commits.call.access.creation_hint(commits.user))
         # as with ALTER TABLE, a new foreign key needs ADMIN on its parent
         kept = {(key.name, key.parent) for key in new.record.foreign_keys} if new else set()
         parents = [key.parent for key in old.record.foreign_keys if (key.name, key.parent) not in kept]
@@ -41,7 +39,7 @@ async def check(commits: Commits, changed: list[Id]) -> list[Need]:
         wanted |= {state.column[0]: ADMIN for state in states if state.column}
         owner = states[-1].record.owner, states[-1].record.owner_id
         if not (states[-1].column or commits.user.is_admin or owner == (commits.user.name, commits.user.id)):
-            raise _denied(commits, "the undo would change a sequence that belongs to another user")
+            raise commits.denied("the undo would change a sequence that belongs to another user")
     needs = [Need(right, now.stored(id) or after.live.get(id) or before.live[id]) for id, right in wanted.items()]
     for need in needs:
         await _check_need(commits, need)
@@ -52,7 +50,7 @@ async def _check_need(commits: Commits, need: Need) -> None:
     name, record, _ = relation = need.relation
     rights = await _rights(commits, relation)
     if not rights.right or rights.published > commits.before:
-        raise _denied(commits, "the undo would change a namespace on which you have no privileges")
+        raise commits.denied("the undo would change a namespace on which you have no privileges")
     if rights.right < need.right:
         raise lacking(name, record, commits.user.name, need.right)
     if (horizon := rights.horizon) is not None and horizon.latest > commits.before:
@@ -76,7 +74,3 @@ async def _rights(commits: Commits, relation: Relation) -> Rights:
         return rights_on(user, relation.record) if user.is_admin or user.owns(relation.record) else Rights(0)
     await call.access.catalog.namespace(transaction, relation.name)  # the commit fails if the grants change
     return await call.access.rights(transaction, call.principal, user, relation.name, relation.record)
-
-
-def _denied(commits: Commits, hint: str) -> Error:
-    return errors.error(errors.PERMISSION_DENIED, f"permission denied to undo {commits.title}", hint=hint)
