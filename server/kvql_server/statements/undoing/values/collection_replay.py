@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from itertools import pairwise
-from typing import Any, Final, TypeGuard
+from typing import Any, Final
 
 from kvql_server.collections import heads, layout
 from kvql_server.collections.heads import Head
@@ -21,7 +21,7 @@ from kvql_server.statements.undoing.findings import Findings
 from kvql_server.statements.undoing.values.member_merge import is_same
 from kvql_server.statements.undoing.values.members import CollectionUndo, Merge, Replayed
 from kvql_server.statements.undoing.values.replay import Plan, Planner
-from kvql_server.statements.undoing.values.trails import Episode, Place, Step, Trails
+from kvql_server.statements.undoing.values.trails import Episode, Place, Step, Trails, is_collection
 
 _MEMBERS_PER_COMMIT: Final = 100
 """Reading the changes of one commit costs about as much as scanning the history of so many members."""
@@ -56,8 +56,8 @@ class CollectionReplay:
         ends = {revision: (old, new) for (_, old), (revision, new) in pairwise(plan.places.items())}
         for head in plan.trail:
             old, new = ends[head.revision]
-            befores = changes[old, head.revision] if _is_head(head.before) else {}
-            afters = changes[new, head.revision] if _is_head(head.after) else {}
+            befores = changes[old, head.revision] if is_collection(head.before) else {}
+            afters = changes[new, head.revision] if is_collection(head.after) else {}
             async for piece in self._work.pieces(list(befores | afters)):
                 for member in piece:
                     before = befores[member].before if member in befores else None
@@ -70,7 +70,7 @@ class CollectionReplay:
         start, end = layout.key_range(place[1])
         trails = Trails(self._commits, storage, self._since)
         steps = [step for step in self._plan.trail if step.revision <= trails.newest]
-        size = max([Head.of(one.value).size for step in steps for one in step[2:4] if _is_head(one)], default=0)
+        size = max([Head.of(one.value).size for step in steps for one in step[2:4] if is_collection(one)], default=0)
         is_large = size > _MEMBERS_PER_COMMIT * len(steps)
         found = {}
         async for key, own in trails.of_commits(steps, start, end) if is_large else trails.of_range(start, end):
@@ -87,7 +87,7 @@ class CollectionReplay:
         """A collection ``is_new`` if the key had another pair. Unless it ``is_merged``, it is only rewound."""
         writes = self._transaction.writes
         pairs = MemberPairs(self._transaction, self._work, self._table.storage, self._key)
-        if is_new and not _is_head(self._plan.trail[-1].after):
+        if is_new and not is_collection(self._plan.trail[-1].after):
             await self._replace(pairs, self._plan.trail[-1].after)
         if self._plan.trail[-1].revision not in self._plan.rewound and not is_new:
             return await self._merge(collections, heads) if is_merged else Merge(False, Findings())
@@ -122,7 +122,7 @@ class CollectionReplay:
         if base is None or not is_head(base.value):
             await self._replace(pairs, base)
             return
-        if not _is_head(plan.trail[-1].after):
+        if not is_collection(plan.trail[-1].after):
             await self._replace(pairs, None)
         for number, (place, steps) in enumerate(self._members.items(), 1):
             if (first := next((one for one in steps if one.revision > last), None)) is None:
@@ -172,10 +172,6 @@ class CollectionReplay:
         replayed = Replayed(heads, members.showing(trails, reverted, plan.places), changed)
         now = await self._transaction.get(self._table.name, key)
         return await collections.merge(key, episodes, now, replayed) if episodes else Merge(False, Findings())
-
-
-def _is_head(entry: Entry | None) -> TypeGuard[Entry]:
-    return entry is not None and is_head(entry.value)
 
 
 def _is_only_move(episode: Episode) -> bool:

@@ -32,7 +32,7 @@ from kvql_server.statements.undoing.findings import Finding, Findings
 from kvql_server.statements.undoing.values import removals
 from kvql_server.statements.undoing.values.member_merge import MemberMerge, is_same
 from kvql_server.statements.undoing.values.removals import Loss
-from kvql_server.statements.undoing.values.trails import Episode, Step, Trails
+from kvql_server.statements.undoing.values.trails import Episode, Step, Trails, is_collection
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED
 
 _Changed = tuple[str, list[Episode]]
@@ -50,7 +50,7 @@ class _Life(NamedTuple):
 
 
 def _kind_of(entry: Entry | None) -> str:
-    return Head.of(entry.value).kind if entry is not None and is_head(entry.value) else ""
+    return Head.of(entry.value).kind if is_collection(entry) else ""
 
 
 def _is_small_hash(value: Any) -> bool:
@@ -62,7 +62,7 @@ def _is_small_hash(value: Any) -> bool:
 
 def meets_head(episodes: Sequence[Episode], now: Entry | None) -> bool:
     entries = [now, *[one.before for one in episodes], *[one.after for one in episodes]]
-    return any(entry is not None and is_head(entry.value) for entry in entries)
+    return any(map(is_collection, entries))
 
 
 class Replayed(NamedTuple):

@@ -20,7 +20,7 @@ from kvql_server.catalog.auth import WRITE, rights_on
 from kvql_server.catalog.records import Constraint, Namespace
 from kvql_server.collections import heads
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Entry, members_storage
-from kvql_server.model import validation, write_metadata
+from kvql_server.model import write_metadata
 from kvql_server.model.sameness import is_same_value
 from kvql_server.model.write_metadata import Kind
 from kvql_server.request.key_rule import rule_of
@@ -45,7 +45,7 @@ from kvql_server.statements.undoing.values.merge_rules import Rules
 from kvql_server.statements.undoing.values.pairs import GONE, REMOVED, Outcome, PairMerge, is_repaired
 from kvql_server.statements.undoing.values.replay import Merges, Plan, Planner, RowMerge, Verdict
 from kvql_server.statements.undoing.values.schema_epochs import Epochs
-from kvql_server.statements.undoing.values.trails import Episode, States, Step, Trails, is_successor
+from kvql_server.statements.undoing.values.trails import Episode, States, Step, Trails, is_collection, is_successor
 from kvql_server.statements.undoing.values.value_merge import STAYS_CONVERTED, Documents, Rows, Span
 from kvql_server.transaction import scratch
 from kvql_server.transaction.spilled_reading import stored_entries
@@ -779,10 +779,8 @@ class PairUndo:
         replaced = []
         for states in page:
             key, before, after, now = states
-            is_collection = self._collections is not None and any(
-                one and validation.is_head(one.value) for one in states[1:]
-            )
-            if is_collection or key in excepted or (after and after.revision) != (now and now.revision):
+            has_head = self._collections is not None and any(map(is_collection, states[1:]))
+            if has_head or key in excepted or (after and after.revision) != (now and now.revision):
                 others.append(states)
             elif before is None:
                 deletes[key] = now and now.value, None, False

@@ -24,7 +24,6 @@ from typing import Final, NamedTuple, TypeAlias
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Entry, WholeEntry
-from kvql_server.model.sameness import is_same_value
 from kvql_server.model.validation import is_head
 from kvql_server.sql.history.recorded import Recorded, statements_of
 from kvql_server.sql.history.undo_records import Choice
@@ -36,7 +35,15 @@ from kvql_server.statements.undoing.values.later import Later
 from kvql_server.statements.undoing.values.merge_rules import Rules
 from kvql_server.statements.undoing.values.pair_history import PairHistory
 from kvql_server.statements.undoing.values.pairs import GONE, Outcome, PairMerge, entry_after
-from kvql_server.statements.undoing.values.trails import EXPIRY, Episode, Place, Step, Trails
+from kvql_server.statements.undoing.values.trails import (
+    EXPIRY,
+    Episode,
+    Place,
+    Step,
+    Trails,
+    is_collection,
+    is_same_state,
+)
 from kvql_server.statements.undoing.values.value_merge import Documents
 
 _ON: Final = pb.RestoreRevisionCommand
@@ -67,7 +74,7 @@ class Plan(NamedTuple):
 
     @property
     def has_head(self) -> bool:
-        return any(one and is_head(one.value) for step in self.trail for one in (step.before, step.after))
+        return any(is_collection(step.before) or is_collection(step.after) for step in self.trail)
 
 
 class Planner:
@@ -177,9 +184,8 @@ class Planner:
             removed = [step for step in steps if since < step.revision <= restore]
             if not removed or removed[-1].revision != restore or restore in requests.standing:
                 continue
-            if any(since < undo <= restore for undo in requests.undos) and _is_same(
-                removed[0].before, removed[-1].after
-            ):
+            passes_undo = any(since < undo <= restore for undo in requests.undos)
+            if passes_undo and is_same_state(removed[0].before, removed[-1].after):
                 steps = [step for step in steps if not since < step.revision <= restore]
                 found = found if found[1] else (since, restore)
         return steps, *found
@@ -247,7 +253,7 @@ class Planner:
         writes = [one for one in undos if one.revision <= barrier and revision in requests.reached_by(one.revision)]
         if revision not in then or not writes:
             return frozenset()
-        if any(one and is_head(one.value) for one in (step.before, step.after)):  # the trails of its members decide
+        if is_collection(step.before) or is_collection(step.after):  # the trails of its members decide
             return frozenset() if revision in requests.left else None
         fields = set()
         for one in writes:
@@ -341,7 +347,7 @@ class RowMerge:
         """Return the episode from the row that a write should have found to the one that it did find."""
         found = step.before
         sides = merged, values.current(found)
-        if _is_same(*sides) or all(one is None or removals.has_expired(one, step.time) for one in sides):
+        if is_same_state(*sides) or all(one is None or removals.has_expired(one, step.time) for one in sides):
             return None
         requests = self._commits.requests
         earlier = [one.revision for one in plan.trail if one.revision < step.revision]
@@ -411,9 +417,3 @@ def _fused(changes: list[Episode | None], alterations: Iterable[int]) -> list[Ep
             else:
                 found.append(change._replace(revisions=(change.until,)))
     return [episode for episode in found if episode.before or episode.after]
-
-
-def _is_same(one: Entry | None, other: Entry | None) -> bool:
-    if one is None or other is None:
-        return one is other
-    return one.expires_at == other.expires_at and is_same_value(one.value, other.value)

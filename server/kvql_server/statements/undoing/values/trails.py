@@ -10,7 +10,7 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import AsyncIterator, Container, Mapping, Sequence
 from copy import copy
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias, TypeGuard
 
 from kvql_server.collections.layout import SEPARATOR
 from kvql_server.engines.base import MEMBERS as OF_MEMBERS
@@ -149,10 +149,19 @@ class Episode(NamedTuple):
     @property
     def is_void(self) -> bool:
         """Whether the changes cancel each other. Equal heads can still have different members."""
-        before, after, *_ = self
-        if before is None or after is None:
-            return before is after
-        return is_same_value(before.value, after.value) and not self.changes_expiry and not is_head(before.value)
+        return is_same_state(self.before, self.after) and not is_collection(self.before)
+
+
+def is_collection(entry: Entry | None) -> TypeGuard[Entry]:
+    """Return whether a pair exists, and is the head of a collection."""
+    return entry is not None and is_head(entry.value)
+
+
+def is_same_state(one: Entry | None, other: Entry | None) -> bool:
+    """Return whether two states of a pair have the same value and expiry time, or are both absent."""
+    if one is None or other is None:
+        return one is other
+    return one.expires_at == other.expires_at and is_same_value(one.value, other.value)
 
 
 def is_successor(earlier: Entry, later: Entry) -> bool:
