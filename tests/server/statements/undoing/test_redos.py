@@ -227,3 +227,27 @@ def test_a_repeated_undo_that_changes_nothing_is_not_refused(store: Store) -> No
     store(statement)
     store(statement)
     assert counters(store) == [1000, 1000]
+
+
+@pytest.mark.parametrize("clause", ["", MERGE])
+@pytest.mark.parametrize("row", [1, 2])
+def test_a_constraint_comes_back_with_its_rows_after_another_undo(store: Store, clause: str, row: int) -> None:
+    store("ALTER TABLE t ADD CONSTRAINT positive CHECK (n > 0)")
+    before = store.state()
+    statement = store.happen("ALTER TABLE t DROP CONSTRAINT positive; UPDATE t SET n = n - 2000 WHERE id = 1")
+    redo = undo(store, commit(store, statement))
+    undo(store, commit(store, f"{INCREMENT} WHERE id = {row}"))
+    store(f"RESTORE REVISION {redo} {clause}")
+    assert store.state() == before
+
+
+def test_undoing_a_redo_with_a_constraint_repairs_a_row_that_the_redo_did_not_write(store: Store) -> None:
+    store("ALTER TABLE t ADD CONSTRAINT positive CHECK (n > 0)")
+    before = store.state()
+    statement = store.happen("ALTER TABLE t DROP CONSTRAINT positive; DELETE FROM t WHERE id = 1")
+    reload = commit(store, "INSERT INTO t VALUES (1, 1000)")
+    redo = undo(store, commit(store, f"{statement} {MERGE}"))
+    undo(store, reload)
+    assert counters(store) == [1000]
+    undo(store, redo)
+    assert store.state() == before

@@ -13,12 +13,15 @@ Tables are *related* if a foreign key connects them, or if the commits of one un
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
+from kvql_server.engines.base import Compacted
 from kvql_server.sql.history.undo_records import UndoRecord
 from kvql_server.statements.show_history.undone import Requests
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.rights import Need
+
+_KEY_BYTES: Final = 100
 
 
 class Earlier(NamedTuple):
@@ -75,12 +78,42 @@ async def find(commits: Commits, own: set[int], storages: set[str]) -> Earlier:
     before, after, _ = commits.catalogs
     for undo in own & requests.undos.keys() if undos else ():
         reached = requests.reached_by(undo)
+        originals = reached - requests.undos.keys() - own
         # A constraint or a USING must go back together with its rows, but revisited commits are merged in a later part.
-        if not (undos <= reached and undo in commits.definers and before.live != after.live):
-            earlier.revisited.update(reached - requests.undos.keys() - own)
+        has_definitions = undo in commits.definers and before.live != after.live
+        if not (has_definitions and (undos <= reached or await _is_full_redo(commits, undo, originals))):
+            earlier.revisited.update(originals)
     skipped = {one for undo in undos for revisions in requests.undos[undo].skipped.values() for one in revisions}
     earlier.unsettled.update(skipped & earlier.revisited & requests.standing.keys())
     return earlier
+
+
+async def _is_full_redo(commits: Commits, undo: int, originals: set[int]) -> bool:
+    """Return whether an undo has written every row of the ``originals``, and withdrawing it requests them again.
+
+    Merging the rows of such a redo already takes these commits out, so they need no visit of their own.
+    """
+    if not originals <= commits.requests.standing.keys():
+        return False
+    try:
+        for storage in commits.requests.undos[undo].storages:
+            redone = await _changed_keys(commits, storage, undo)
+            for revision in originals:
+                if not await _changed_keys(commits, storage, revision) <= redone:
+                    return False
+    except Compacted:
+        return False
+    return True
+
+
+async def _changed_keys(commits: Commits, storage: str, revision: int) -> set[str]:
+    keys: set[str] = set()
+    await commits.call.work.turn()
+    async for page in commits.transaction.snapshot.changes(storage, revision - 1, revision):
+        await commits.call.work.turn()
+        commits.call.work.take(_KEY_BYTES * len(page))
+        keys.update([change.key for change in page])
+    return keys
 
 
 def is_known(requests: Requests, record: UndoRecord) -> bool:
