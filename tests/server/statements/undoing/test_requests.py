@@ -156,3 +156,14 @@ def test_a_request_that_wrote_nothing_can_be_withdrawn(store):
     orders, customer = map(store.happen, ["DELETE FROM orders WHERE id = 3", "DELETE FROM customers WHERE id = 2"])
     store(f"{store.happen(f'{orders} {MERGE}')}; {customer}")
     assert store("SELECT count(*), (SELECT count(*) FROM orders) FROM customers") == [(2, 1)]
+
+
+@pytest.mark.parametrize("later", ["UPDATE other SET value = 300", "DELETE FROM other"])
+def test_a_skipped_change_is_retried_in_the_namespace_to_which_its_pair_has_moved(store, later):
+    store("CREATE NAMESPACE other; PUT moved 100")
+    first = store.happen("UPDATE moved 200")
+    store("RENAME KEY moved INTO other")
+    second = store.happen(later)
+    store(f"{first} ON CONFLICT MERGE")
+    store(f"{second} ON CONFLICT MERGE")
+    assert store("SELECT value FROM other") == [(100,)]

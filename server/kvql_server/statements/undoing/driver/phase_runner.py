@@ -134,6 +134,7 @@ class PartUndo:
         tables = [undo for name in names.values() if (undo := await undos.named(name))]
         renames = Renames(commits, report, undos, list(target.relations.values()))
         await renames.run(tables)
+        report.followed = {storage for storage, undo in renames.tables.items() if undo.renamed}
         tables += [undo for undo in renames.tables.values() if undo not in tables]
         self._copies = moves.Copies(commits, report, tables, target.relations)
         await self._undo_rows(report, tables)

@@ -215,6 +215,8 @@ class Report:
         """The removed rows that were copies of data which other commits have removed. Skipping keeps them."""
         self.restored_counters = Tally()
         """The pairs from which COUNTERS has subtracted an amount that ``RESTORE … AS OF`` may have removed already."""
+        self.followed: set[str] = set()
+        """The storages through which the undo has followed renamed pairs, even if it has written nothing there."""
         self.has_skipped_rows = False
         """Whether a row stays inserted or deleted, even if that isn't reported as a skipped conflict."""
         self.is_stuck = False
@@ -355,6 +357,7 @@ class Report:
         self.outdated |= older.outdated
         self.last_copies.absorb(older.last_copies)
         self.restored_counters.absorb(older.restored_counters)
+        self.followed |= older.followed
         self.left.update(older.left)
         self.rows += older.rows
         self.notices += older.notices

@@ -320,7 +320,7 @@ class Undo:
         if self._is_repetition:  # a forced repetition is an ordinary write
             transaction.writes.record(UndoRecord({}, is_repeatable=False).line)
             return
-        storages = storages | related.storages_of(merged.parts, merged.needs)
+        storages = storages | report.followed | related.storages_of(merged.parts, merged.needs)
         storages |= {
             one.storage for one in own.parts[0].catalogs.now.live.values() if transaction.writes.of(one.storage)
         }
