@@ -167,3 +167,15 @@ def test_a_skipped_change_is_retried_in_the_namespace_to_which_its_pair_has_move
     store(f"{first} ON CONFLICT MERGE")
     store(f"{second} ON CONFLICT MERGE")
     assert store("SELECT value FROM other") == [(100,)]
+
+
+@pytest.mark.parametrize("order", list(permutations(range(3))))
+def test_a_child_comes_back_to_a_parent_whose_key_was_reused(store, order):
+    store("CREATE TABLE parent (id int PRIMARY KEY, name text); INSERT INTO parent VALUES (1, 'old')")
+    store("CREATE TABLE child (id int PRIMARY KEY, parent int REFERENCES parent); INSERT INTO child VALUES (7, 1)")
+    before = store.state()
+    mistakes = ["DELETE FROM child", "DELETE FROM parent", "INSERT INTO parent VALUES (1, 'new')"]
+    undos = list(map(store.happen, mistakes))
+    for number in order:
+        store(f"{undos[number]} ON CONFLICT MERGE")
+    assert store.state() == before

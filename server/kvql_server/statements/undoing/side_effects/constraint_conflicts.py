@@ -107,18 +107,9 @@ class Dependencies:
                 other = await self._other(self._own, next(one for one in holders if one != key))
                 self._withdraw(key, f"{other.title} now has its value in the unique index {index.name}", other.revision)
 
-    def _changes(self, page: list[tuple[str, Written]], columns: tuple[str, ...]) -> list[tuple[str, Values, Values]]:
-        """Return the old and new values of the rows that get others in these columns, or that pass their keys on."""
-        olds, news = [
-            values_of([row or {} for row in self._table.rows([one[side] for _, one in page])], columns)
-            for side in (0, 1)
-        ]
-        found = zip(page, olds, news, strict=True)
-        return [(key, old, new) for (key, (_, _, replaces)), old, new in found if old != new or replaces]
-
     async def _check_parents(self, parent: PairUndo, key: Constraint, page: list[tuple[str, Written]]) -> None:
         """Check that restored references lead to the rows to which they led before."""
-        changes = self._changes(page, key.columns)
+        changes = _changes(self._table, page, key.columns)
         references = [(new, self._own.identities.moment(row, key.columns)) for row, _, new in changes]
         strangers = await self._strangers(parent, key, references)
         for (row, _, new), reference in zip(changes, references, strict=True):
@@ -135,7 +126,7 @@ class Dependencies:
         if not (parent.skipped or parent.is_held):
             return
         deleted = [one for one in page if one[1][1] is None]
-        changes = [(row, old) for row, old, _ in self._changes(deleted, key.columns) if None not in old]
+        changes = [(row, old) for row, old, _ in _changes(self._table, deleted, key.columns) if None not in old]
         holders = await self._holders(parent, key.parent_columns, list({old for _, old in changes}))
         for row, old in changes:
             await self._turn()
@@ -210,13 +201,26 @@ class Dependencies:
         """Check that only restored rows reference the values that vanish, or that pass to another row."""
         transaction, table = self._transaction, await self._table_of(child)
         transaction.writing.widen_guards()
-        for row, old, _ in self._changes(page, key.parent_columns):
+        for row, old, _ in _changes(self._table, page, key.parent_columns):
             found = [] if None in old else await table.referring(transaction, key, old, self._turn)
             is_gone = bool(found and await self._table.lacking(transaction, key.parent_columns, [old], self._turn))
             for one in found:
                 await self._turn()
+                if not is_gone and one in child.written and _changes(table, [(one, child.written[one])], key.columns):
+                    continue  # a restored reference may be from an earlier moment, so ``_check_parents`` judges it
                 moment = self._own.identities.moment(row, key.parent_columns)
                 if is_gone or not (self._of_rewound or await child.identities.had(one, key.columns, moment)):
                     other = await self._other(child, one)
                     self._withdraw(row, f"{other.title} depends on it", other.revision)
                     break
+
+
+def _changes(
+    table: Table, page: list[tuple[str, Written]], columns: tuple[str, ...]
+) -> list[tuple[str, Values, Values]]:
+    """Return the old and new values of the rows that get others in these columns, or that pass their keys on."""
+    olds, news = [
+        values_of([row or {} for row in table.rows([one[side] for _, one in page])], columns) for side in (0, 1)
+    ]
+    found = zip(page, olds, news, strict=True)
+    return [(key, old, new) for (key, (_, _, replaces)), old, new in found if old != new or replaces]
