@@ -179,3 +179,18 @@ def test_a_child_comes_back_to_a_parent_whose_key_was_reused(store, order):
     for number in order:
         store(f"{undos[number]} ON CONFLICT MERGE")
     assert store.state() == before
+
+
+@pytest.mark.parametrize(
+    "create", ["PUT {0} {0}", "INSERT INTO MEMBERS OF main (key, key.type, member) VALUES ('{0}', 'SET', '{0}')"]
+)
+def test_a_redo_conflicts_with_a_pair_that_was_renamed_to_its_key(store, create):
+    store(create.format("other"))
+    store(store.happen(create.format("freed")))
+    redo = f"RESTORE REVISION {store.revision}"
+    store("RENAME KEY other TO freed")
+    before = store.state(), store("SELECT key, member FROM MEMBERS OF main")
+    assert "its key is in use again" in store.first.refusal(redo).message
+    notices = store.first.result(f"{redo} ON CONFLICT MERGE").notices
+    assert "its key is in use again" in notices[0].message
+    assert (store.state(), store("SELECT key, member FROM MEMBERS OF main")) == before

@@ -197,7 +197,7 @@ class Renames:
         holders: dict[Place, _Placement] = {}
         # a pair that stays where it is has the first claim, and then the pair that was written last
         by_age = sorted(placements, key=_last_write, reverse=True)
-        for placement in sorted([one for one in by_age if one.exists], key=lambda one: one.home != one.target):
+        for placement in sorted([one for one in by_age if one.exists], key=self._claim):
             holder = holders.setdefault(placement.target, placement)
             if holder is placement:
                 continue
@@ -210,7 +210,7 @@ class Renames:
             now = present[placement.target]
             revisions = [] if now is None else [now.revision]
             reason = findings.KEY_REUSED.reason
-            if placement.home is not None:
+            if placement.home is not None and placement.home != placement.target:
                 reason += f", and the renamed pair is {self._conflict(placement.home).place}"
             conflict = self._conflict(placement.target, reason)._replace(revisions=revisions)
             if not self._report.overwrites(conflict, now and heads.summary(now.value), request):
@@ -220,7 +220,18 @@ class Renames:
             holders[placement.target] = placement
         return None
 
+    def _claim(self, placement: _Placement) -> int:
+        """Rank the claim of a pair to its target. The lowest number wins."""
+        if placement.home != placement.target:
+            return 2
+        return 0 if self._present_place(placement.line) == placement.target else 1
+
+    def _present_place(self, line: Lifeline) -> Place | None:
+        return line.place if _exists(line.entry, self._commits) else None
+
     def _keep(self, placement: _Placement) -> None:
+        if placement.home == placement.target:  # an undo has freed this key, and another pair has taken it since
+            placement.home = self._present_place(placement.line)
         placement.exists = placement.home is not None
         placement.target = placement.home or placement.target
         if not placement.exists:
