@@ -194,3 +194,16 @@ def test_a_redo_conflicts_with_a_pair_that_was_renamed_to_its_key(store, create)
     notices = store.first.result(f"{redo} ON CONFLICT MERGE").notices
     assert "its key is in use again" in notices[0].message
     assert (store.state(), store("SELECT key, member FROM MEMBERS OF main")) == before
+
+
+def test_a_renamed_pair_that_stays_as_a_copy_does_not_fail_the_undo(store):
+    store("CREATE NAMESPACE other; PUT kept 0")
+    creation = store.happen("PUT wrong 3000")
+    first_rename = store.happen("RENAME KEY wrong TO gone")
+    store("RENAME KEY kept TO moved")
+    transfer = store.happen("RENAME KEY moved INTO other")
+    deletion = store.happen("DELETE gone")
+    for statement in (transfer, creation, deletion, first_rename):
+        store(f"{statement} ON CONFLICT MERGE")
+    assert store("SELECT key FROM main WHERE key IN ('wrong', 'gone', 'moved')") == [("moved",)]
+    assert against_oracle.play("counters", 88202, 374).startswith("equals the oracle")

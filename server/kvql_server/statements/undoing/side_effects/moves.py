@@ -428,7 +428,8 @@ class Copies:
                 if episode.after is not None and not episode.is_update and not (undo and key in undo.moved):
                     part: Hashable = id
                     if undo is not None:
-                        part = None if key in undo.skipped else (id, key)
+                        stays = key in undo.skipped or (key in undo.renamed and undo.is_kept(key))
+                        part = None if stays else (id, key)
                     row = table.cells(key, episode.after)
                     item = await table.with_members(table.item(row, episode), key, episode.after, episode.until)
                     yield _Arrival(item, part, name, key, table, row)
