@@ -207,3 +207,7 @@ def test_a_renamed_pair_that_stays_as_a_copy_does_not_fail_the_undo(store):
         store(f"{statement} ON CONFLICT MERGE")
     assert store("SELECT key FROM main WHERE key IN ('wrong', 'gone', 'moved')") == [("moved",)]
     assert against_oracle.play("counters", 88202, 374).startswith("equals the oracle")
+
+
+def test_a_redo_works_when_retried_commits_fill_the_gap_to_the_original():
+    assert against_oracle.play("tables", 88304, 436).startswith("equals the oracle")

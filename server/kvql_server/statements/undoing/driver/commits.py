@@ -420,6 +420,8 @@ class Commits:
     def has_earlier_undos(self, storage: str) -> bool:
         """Return whether an undo that the statement doesn't simply revert may have had to do with a table."""
         standing = self.requests.standing
+        if not self.is_mixed and any(revision in self.revisited for revision in self.sizes.get(storage, ())):
+            return True  # the net changes of the range would include commits that stay
         return any(
             (storage in record.storages or not record.is_repeatable)
             and (standing.get(undo) != self.request or (self.revisited and record.reopened))
