@@ -481,6 +481,18 @@ def test_a_rule_applies_inside_with_and_to_dry_run_but_not_to_explain(start, ref
 
 
 @one_of_each_port
+def test_a_rule_applies_to_every_write_inside_with(start, refuse):
+    refuse(lambda statement: statement.command == "update_rows")
+    store, client = start()
+    store.configure(savepoints_max=REFUSING)
+    allowed = "added AS (INSERT INTO t VALUES ('b', 'new') RETURNING id)"
+    refused = "changed AS (UPDATE t SET v = 'new' WHERE id = 'a' RETURNING id)"
+    for writes in (f"{allowed}, {refused}", f"{refused}, {allowed}"):
+        assert is_denied(client.execute, f"WITH {writes} SELECT * FROM added, changed"), writes
+    assert client.get() == "old"
+
+
+@one_of_each_port
 def test_a_rule_applies_to_explain_analyze(start, refuse):
     refuse(lambda statement: statement.writes)
     store, client = start()
