@@ -268,6 +268,15 @@ def test_a_read_only_transaction_can_write_only_to_temporary_tables(start):
     assert refusal(client.execute, "UPDATE t SET v = 'new' WHERE id = 'missing'") == "25006"
 
 
+@on(lambda path: path.isolation == "SERIALIZABLE" and path.client.namespace == "t")
+def test_a_read_only_transaction_allows_a_dry_run_but_not_explain_analyze(start):
+    _, client = start()
+    client.begin(" READ ONLY")
+    client.execute("DRY RUN UPDATE t SET v = 'new'")
+    # EXPLAIN ANALYZE really runs the statement, so it is refused even if no row matches.
+    assert refusal(client.execute, "EXPLAIN ANALYZE UPDATE t SET v = 'new' WHERE id = 'missing'") == "25006"
+
+
 @in_transactions
 def test_a_savepoint_undoes_a_write(start):
     _, client = start()
