@@ -552,6 +552,20 @@ def test_a_rule_sees_the_keys_and_the_ttl_of_a_redis_command(start, refuse):
     assert client.get() == "old"
 
 
+@on(lambda path: path.is_redis)
+def test_a_redis_command_is_authorized_again_in_another_namespace(start, refuse):
+    refuse(lambda statement: statement.writes and statement.namespace == "other")
+    store, client = start()
+    store.admin.executescript("CREATE NAMESPACE other; GRANT WRITE ON NAMESPACE other TO ann")
+    store.configure(savepoints_max=REFUSING)
+    client.set("old")  # the session now has a cached verdict for SET
+    client.execute("SELECT", "other")
+    assert is_denied(client.set, "new")
+    client.execute("SELECT", "main")
+    client.set("new")
+    assert client.get() == "new"
+
+
 @on_redis
 @pytest.mark.long
 def test_a_rule_applies_to_the_commands_of_a_script(start, refuse):
