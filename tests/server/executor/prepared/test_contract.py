@@ -9,18 +9,23 @@ import logging
 import threading
 import time
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import ExitStack, suppress
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from contextlib import ExitStack, closing, suppress
+from unittest.mock import Mock
 
 import pytest
+from kvql_server.catalog.auth import LOCAL
+from kvql_server.engines.base import Absent, Conflict
 from kvql_server.engines.disk.os_files import OsFile
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.executor import rules
+from kvql_server.executor.locking.write_block import Hold
 from kvql_server.request import running_request
 from kvql_server.serving import running
 from kvql_server.statements.prepared import plan_cache
 from kvql_server.statements.prepared.plan_cache import Statement
 from kvql_server.system.user_limits import Pace
+from kvql_server.transaction import Transaction
 from msgspec.structs import force_setattr
 
 import kvql
@@ -713,6 +718,40 @@ def test_max_changed_rows_applies_to_a_statement_that_has_run_before(start):
     store.admin.execute("ALTER USER ann SET (max_changed_rows = 1)")
     assert [refusal(change_both, "new") for _ in range(WARM)] == ["53400"] * WARM
     assert client.get() == "old"
+
+
+@on_servers
+def test_a_write_waits_while_a_long_statement_blocks_its_namespace(start, monkeypatch):
+    store, client = start()
+    hold = store.executor.hold
+    blocked = Future()
+    stops = Hold._stops
+
+    def report_blocked(*arguments):
+        must_wait = stops(*arguments)
+        if must_wait and not blocked.done():
+            blocked.set_result(None)
+        return must_wait
+
+    async def block_writes():
+        """Take the hold, as a long statement does after several conflicts."""
+        with closing(Transaction(store.engine, "admin")) as transaction:
+            await store.executor.access.find(transaction, LOCAL, client.namespace)
+            conflict = Conflict(Absent(transaction.storage(client.namespace), "a"), 0)
+            hold.take(Mock(), transaction, conflict)
+
+    async def allow_writes():
+        hold.release(hold.call)
+
+    monkeypatch.setattr(Hold, "_stops", report_blocked)
+    in_loop(block_writes())
+    with ThreadPoolExecutor() as threads:
+        write = threads.submit(client.set, "new")
+        finished = wait([write, blocked], WAIT_S, FIRST_COMPLETED).done
+        in_loop(allow_writes())
+    write.result()
+    assert finished == {blocked}
+    assert client.get() == "new"
 
 
 @on(lambda path: path.store is Served and path.client is not Batched)  # a run is delayed once, for all its statements
