@@ -146,7 +146,7 @@ class Pipeline:
         if lane.peer is not None:
             if call.work.secrets:
                 on_demand.secrets.log_reads(call)
-            is_routine = isinstance(outcome, Result) and kind in _AUDITED_ONLY_IF_DENIED
+            is_routine = isinstance(outcome, Result) and kind in _AUDITED_ONLY_IF_DENIED and not outcome.errors
             if not is_routine or cleared or lane.audited:
                 on_demand.statement_audit.record(call, outcome, cleared)
         if outcome is None:

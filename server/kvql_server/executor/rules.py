@@ -63,7 +63,8 @@ class Submission(Struct):
     def namespace(self) -> str:
         """The table or namespace that the statement writes to or reads first, or else the session's current namespace.
 
-        For the other tables, look at the ``namespace``, ``joins`` and ``sources`` of its ``queries_in``.
+        A statement can reach other tables too, as through a join, a view or Redis's MOVE. So protect a particular table
+        with privileges or a namespace option, and not with a rule.
         """
         command = getattr(self._request, self.command, None)
         named: str = getattr(command, "namespace", "")

@@ -43,6 +43,9 @@ def record(call: Call, outcome: Result | Error | None, cleared: Sequence[str]) -
         _log_change(call, action, result, what, _detail(name, command, is_done=result == "ok"), revision)
     elif isinstance(outcome, Error):
         record_denial(call, outcome)
+    elif outcome is not None:
+        for error in outcome.errors:  # each statement of a batch can be denied by itself
+            record_denial(call, error)
     for namespace in cleared:
         _log_change(call, "flushdb", result, namespace, revision=revision)
     if call.lane.audited:

@@ -896,6 +896,18 @@ def test_a_denial_is_audited_under_the_table_that_was_denied(start, caplog):
 
 
 @pytest.mark.parametrize("path", [Path(Served, Client)], ids=str)
+def test_each_denial_in_a_batch_is_audited(start, caplog):
+    store, client = start()
+    store.admin.execute("CREATE NAMESPACE shared")
+    store.admin.execute("GRANT WRITE ON NAMESPACE shared WHERE KEY LIKE 'a%' TO ann")
+    client.execute("USE shared")
+    with caplog.at_level(logging.INFO, "kvql.audit"), pytest.raises(kvql.Error):
+        client.connection.executemany("UPSERT ? ?", [("a1", 1), ("b", 2), ("a2", 3)] * 7)
+    denials = [one for one in caplog.records if one.name == "kvql.audit" and one.fields["result"] == "denied"]
+    assert [one.fields["what"] for one in denials] == ["shared"] * 7
+
+
+@pytest.mark.parametrize("path", [Path(Served, Client)], ids=str)
 def test_a_rule_sees_the_first_table_of_a_join(start, refuse):
     refuse(lambda statement: statement.namespace == "other")
     store, client = start()
