@@ -27,7 +27,7 @@ OTHERS = {
     ".ci": ["tests/project", "tests/tools/test_selection.py"],
     "tools": ["tests/tools"],
     "examples": ["tests/examples"],
-    "bench": ["tests/docs/test_benchmarks.py"],
+    "bench": ["tests/docs/test_benchmarks.py", "tests/tools/test_survey.py"],
     "deploy": ["tests/docs/test_deploy.py"],
     "docs": ["tests/docs"],
     "README.md": ["tests/docs"],
