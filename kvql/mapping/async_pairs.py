@@ -632,22 +632,38 @@ class AsyncPairs(ABC, OfTypes[V, K]):
     ) -> AsyncIterator[Row]:
         """Read a page at a time, so that a slow loop holds no connection and meets no statement timeout.
 
-        Later pages leave out the keys that were added after the first page was read.
+        Later pages leave out the keys that were added after the first page was read. Testing each key's age is slow,
+        so this only starts once the store has changed.
         """
-        later = ""  # the first page has no parameter of ours, which could take the place of a forgotten one
-        given = parameters
+        last_row: Row | None = None
         began_at = None
         known_keys = None
+        unchanged_at = None
         limit = min(self._first_page_rows, PAGE_ROWS)
         left = INTEGER_MAX if total is None else total
         while left:
             limit = min(limit, left)
-            statement = f"SELECT {columns} WHERE {condition}{later} ORDER BY {self.__key_column} LIMIT {limit}"
+            # the first page has no parameter of ours, which could take the place of a forgotten one
+            where = condition
+            given = parameters
+            if last_row is not None:
+                given, name = _with_parameter(given, "kvql_last_key", last_row[0])
+                where += f" AND {self.__key_column} > {name}"
+            if began_at is not None and unchanged_at is None:
+                given, name = _with_parameter(given, "kvql_began_at", began_at)
+                where += f" AND key.created_at <= {name}"
+            statement = f"SELECT {columns} WHERE {where} ORDER BY {self.__key_column} LIMIT {limit}"
             rows = await self._call(self.__fetch_found, statement, given, False, writes=False)
+            if unchanged_at is not None and await self._call(_visible_revision, writes=False) != unchanged_at:
+                unchanged_at = None
+                continue
             is_last = len(rows) < limit
-            if not (later or is_last or limit == left):
+            if last_row is None and not (is_last or limit == left):
+                revision = await self._call(_visible_revision, writes=False)
                 began_at = await self._call(_dividing_time, writes=False) if await self.__knows_metadata() else None
-                if began_at is None:
+                if began_at is not None:
+                    unchanged_at = revision
+                else:
                     keys = await self._rows(f"SELECT {self.__key_column} WHERE {condition}", parameters, writes=False)
                     known_keys = {row[0] for row in (*rows, *keys)}
             for row in rows:
@@ -658,11 +674,7 @@ class AsyncPairs(ABC, OfTypes[V, K]):
                 return
             size = sum([length_of(row[-1]) for row in rows])
             limit = min(1 + limit * _PAGE_BYTES // (size + 1), 4 * limit, PAGE_ROWS)
-            given, name = _with_parameter(parameters, "kvql_last_key", rows[-1][0])
-            later = f" AND {self.__key_column} > {name}"
-            if began_at is not None:
-                given, name = _with_parameter(given, "kvql_began_at", began_at)
-                later += f" AND key.created_at <= {name}"
+            last_row = rows[-1]
 
     async def __fetch_found(
         self, connection: AsyncConnection, statement: str, parameters: Given, is_sorted: bool
@@ -828,6 +840,14 @@ def _with_parameter(parameters: Given, name: str, value: object) -> tuple[Given,
         return {**parameters, name: value}, f":{name}"
     given = [*(parameters or ()), value]
     return given, f"?{len(given)}"
+
+
+async def _visible_revision(connection: AsyncConnection) -> int | None:
+    """Return the store's newest revision. Return None in a transaction, which also sees writes that have none."""
+    if connection.transaction_state != "none":
+        return None
+    cursor = await connection.execute("SELECT 1")
+    return cursor.revision or None
 
 
 async def _dividing_time(connection: AsyncConnection) -> datetime | None:

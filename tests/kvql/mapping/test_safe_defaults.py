@@ -114,6 +114,19 @@ def test_a_loop_skips_the_keys_that_it_adds(store, monkeypatch, setting):
         assert len([store.set(f"{key}:2", 0) for key, _ in store.find("value = :n", {"n": 0}, limit=30)]) == 30
 
 
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_a_loop_skips_a_key_that_is_added_after_some_quiet_pages(store, monkeypatch, in_transaction):
+    monkeypatch.setattr(pairs, "PAGE_ROWS", 4)
+    keys = [f"item:{number:02}" for number in range(20)]
+    store.update(dict.fromkeys(keys, 1))
+    loop = iter(store)
+    visited = [next(loop) for _ in range(10)]
+    with store.transaction() if in_transaction else nullcontext():
+        store["item:15:bak"] = 0
+        visited += loop
+    assert visited == keys
+
+
 @pytest.mark.long
 def test_undo_reverts_a_whole_update(store):
     store.update({f"p{number}": 10 for number in range(2100)})
