@@ -21,6 +21,11 @@ if TYPE_CHECKING:
 
 MAY_NOT_CREATE: Final = (errors.PERMISSION_DENIED, errors.READ_ONLY, errors.NOT_SUPPORTED)
 _NEED_NO_NAMESPACE: Final = (ast.CreateNamespace, ast.DropNamespace, ast.RestoreNamespace, ast.DryRun)
+_CACHED_MAX: Final = 256
+_CACHED_LENGTH_MAX: Final = 4096
+_written: Final[dict[object, frozenset[str]]] = {}
+"""The results of ``_written_by``. A program that only uses a dict's queues never creates its namespace, and would
+otherwise analyze each of their statements."""
 
 
 class _Rollback(Exception):
@@ -79,17 +84,29 @@ async def before(connection: AsyncConnection, statement: str | ast.Statement | N
         connection._absent_in_transaction = dict(connection._absent)  # the statement may be BEGIN
     if not of(connection) or connection.transaction_state == "failed":
         return
-    names = {connection.namespace}
-    if statement is not None:
-        from kvql.syntax.usages import usage
-
-        parsed = connection._client.read(statement)[0]
-        if not is_write(parsed) or isinstance(parsed, _NEED_NO_NAMESPACE):
-            return
-        names = set(usage(parsed, namespace=connection.namespace).writes)
+    names = {connection.namespace} if statement is None else _written_by(connection, statement)
     for name in names:
         if (creation := of(connection).get(name)) is not None:
             await _create(connection, name, creation)
+
+
+def _written_by(connection: AsyncConnection, statement: str | ast.Statement) -> frozenset[str]:
+    """Return the namespaces that must exist for a statement to write to them."""
+    parsed = connection._client.read(statement)[0]
+    if not is_write(parsed) or isinstance(parsed, _NEED_NO_NAMESPACE):
+        return frozenset()
+    place = statement, connection.namespace
+    is_cached = isinstance(statement, str) and len(statement) <= _CACHED_LENGTH_MAX
+    if is_cached and (names := _written.get(place)) is not None:
+        return names
+    from kvql.syntax.usages import usage
+
+    names = frozenset(usage(parsed, namespace=connection.namespace).writes)
+    if is_cached:
+        if len(_written) >= _CACHED_MAX:
+            _written.clear()
+        _written[place] = names
+    return names
 
 
 async def _create(connection: AsyncConnection, name: str, creation: str) -> None:

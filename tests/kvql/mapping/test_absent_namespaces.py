@@ -12,6 +12,7 @@ import pytest
 
 import kvql
 import kvql.aio
+from kvql.syntax import usages
 from tests.kvql.replica.parts import opened, outcome
 from tests.servers import PASSWORD, Server, wait_until
 
@@ -26,6 +27,21 @@ def names(server: Server) -> list[str]:
 def read_all(store: kvql.Store[Any]) -> list[Any]:
     found = [store.get("a"), "a" in store, len(store), dict(store), list(store.find("x = 1")), store.get_many(["a"])]
     return [*found, store.ttl("a"), store.history("a"), store.count(prefix="a")]
+
+
+def test_a_queue_is_analyzed_once_while_the_namespace_is_absent(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    analyzed = []
+    real_usage = usages.usage
+    monkeypatch.setattr(usages, "usage", lambda *given, **named: analyzed.append(given) or real_usage(*given, **named))
+    with opened(server, "workers", replica=False) as store:
+        mail = store.queue("mail")
+        mail.push("first")
+        assert analyzed
+        analyzed.clear()
+        mail.push("second")
+        assert (analyzed, names(server)) == ([], ["mail"])
 
 
 @pytest.mark.parametrize("name", ["flags", "feature_flags"])
