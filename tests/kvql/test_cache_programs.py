@@ -181,7 +181,8 @@ def test_a_user_needs_rights_only_on_the_cache(roomy):
         con.execute("GRANT WRITE ON NAMESPACE cache TO guest")
         with cache_on(roomy, "guest") as other:
             assert other.memoize(name="two")(lambda: len(other))() == 1  # its claim is in the helper namespace
-        con.execute("REVOKE READ, WRITE ON NAMESPACE cache_claims FROM guest")
+        con.execute("REVOKE READ ON NAMESPACE cache_claims FROM guest")
+        con.execute("REVOKE WRITE ON NAMESPACE cache_claims FROM guest")
         with cache_on(roomy, "guest") as other:
             assert other.memoize(name="three")(lambda: len(other))() == 3  # its claim is in the cache itself
             assert [key.partition("/")[0] for key in other] == ["one()", "three()", "two()"]

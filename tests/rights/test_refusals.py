@@ -220,40 +220,6 @@ def test_revoking_admin_everywhere_also_revokes_the_other_named_privileges(admin
     assert ann.refusal("GET a").sqlstate == HIDDEN
 
 
-@pytest.mark.parametrize(
-    ("grant", "revoke", "remedy"),
-    [
-        ("WRITE ON NAMESPACE main TO ann", "READ, WRITE, ADMIN ON NAMESPACE *", "WRITE ON NAMESPACE main"),
-        ("WRITE ON NAMESPACE main TO ann", "READ ON NAMESPACE main", "WRITE ON NAMESPACE main"),
-        ("READ ON NAMESPACE * TO ann", "READ ON NAMESPACE main", "READ ON NAMESPACE *"),
-        ("READ ON NAMESPACE main TO staff", "READ ON NAMESPACE *", "staff"),
-        ("READ ON NAMESPACE main TO staff", "READ ON NAMESPACE main", "staff"),
-        ("ADMIN ON NAMESPACE * TO staff", "ADMIN ON NAMESPACE *", "staff"),
-        ("READ ON NAMESPACE * TO ann", "ALL ON ALL TABLES IN SCHEMA public", "READ ON NAMESPACE *"),
-        (
-            "READ ON NAMESPACE main WHERE KEY LIKE 'ab%' TO ann",
-            "READ ON NAMESPACE * WHERE KEY LIKE 'a%'",
-            "READ ON NAMESPACE main WHERE KEY LIKE 'ab%'",
-        ),
-    ],
-)
-def test_a_revoke_that_removes_nothing_names_the_statement_that_would(admin, ann, bob, grant, revoke, remedy):
-    admin(f"GRANT ADMIN ON NAMESPACE * TO bob; CREATE ROLE staff; GRANT staff TO ann; GRANT {grant}")
-    error = admin.first.refusal(f"REVOKE {revoke} FROM ann")
-    assert (error.sqlstate, error.hint) == (errors.NOT_READY, f"run REVOKE {remedy} FROM ann")
-    admin(error.hint.removeprefix("run "))
-    assert ann.refusal("GET a").sqlstate == HIDDEN
-    admin(f"REVOKE {revoke} FROM ann")
-
-
-def test_the_hint_of_a_revoke_covers_every_grant(admin, ann):
-    admin(f"{CACHE}; {HELPER}; CREATE ROLE staff; GRANT staff TO ann; GRANT READ ON NAMESPACE c TO staff")
-    admin('CREATE TABLE "My T" (n int); GRANT READ, WRITE ON NAMESPACE "My T" TO ann')
-    admin("GRANT WRITE ON NAMESPACE c TO ann; GRANT READ ON NAMESPACE main WHERE KEY LIKE 'a%' TO ann")
-    admin(admin.first.refusal("REVOKE READ, WRITE ON NAMESPACE * FROM ann").hint.removeprefix("run "))
-    assert ann("SHOW NAMESPACES") == []
-
-
 def test_a_grant_on_all_tables_stays_within_its_schema(admin, ann):
     admin(f"{SCHEMA}; GRANT INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA s TO ann")
     assert granted(admin) == {("s.t", "ann", "WRITE")}

@@ -126,20 +126,7 @@ class Model:
 
     def revoke(self, who: Holder, name: str, right: str, prefix: str, to: str) -> None:
         space, holder = self.needs(who, name, RANKS["ADMIN"]), self.holders[to]
-        removed = {one for one in space.grants if one[:2] == (holder, RANKS[right]) and prefix in ("", one[2])}
-        others = [start for rank, start in self.grants_of(holder, space) if rank >= RANKS[right]]
-        if not removed and any(prefix.startswith(start) or start.startswith(prefix) for start in others):
-            raise Failed("55000")
-        space.grants -= removed
-
-    def held_by(self, holder: Holder) -> set[Holder]:
-        return {holder, *(role for role in holder.roles if role in self.holders.values())}
-
-    def grants_of(self, holder: Holder, space: Space) -> list[tuple[int, str]]:
-        """Return the rank and prefix of each grant that applies to a namespace, apart from ADMIN on all of them."""
-        held = self.held_by(holder)
-        everywhere = [(rank, "") for one in held for rank in one.ranks - {RANKS["ADMIN"]}]
-        return everywhere + [(rank, prefix) for one, rank, prefix in space.grants if one in held]
+        space.grants -= {one for one in space.grants if one[:2] == (holder, RANKS[right]) and prefix in ("", one[2])}
 
     def grant_everywhere(self, who: Holder, right: str, to: str) -> None:
         self.needs_admin(who)
@@ -147,12 +134,7 @@ class Model:
 
     def revoke_everywhere(self, who: Holder, right: str, to: str) -> None:
         self.needs_admin(who)
-        holder = self.holders[to]
-        ranks = [rank for one in self.held_by(holder) for rank in one.ranks]
-        ranks += [rank for space in self.spaces.values() for rank, _ in self.grants_of(holder, space)]
-        if RANKS[right] not in holder.ranks and max(ranks, default=0) >= RANKS[right]:
-            raise Failed("55000")
-        holder.ranks.discard(RANKS[right])
+        self.holders[to].ranks.discard(RANKS[right])
 
     def join(self, who: Holder, role: str, to: str) -> None:
         self.needs_admin(who)

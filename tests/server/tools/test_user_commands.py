@@ -105,7 +105,7 @@ def test_sync_keeps_other_grants_and_reports_an_administrator_role(tmp_path: Pat
     finally:
         server.stop()
     assert (done.returncode, done.stderr.count("still an administrator")) == (0, 1), done.stderr
-    assert "run REVOKE chiefs FROM other" in done.stderr
+    assert "other is still an administrator through a role" in done.stderr
 
 
 @pytest.mark.long

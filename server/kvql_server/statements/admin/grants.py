@@ -8,18 +8,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 
 from kvql import errors
 from kvql.language.full_names import is_temporary
-from kvql.language.names import listed, sql_name, sql_table
+from kvql.language.names import sql_name, sql_table
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import KEY_BYTES_MAX, quote
 from kvql_server.catalog import access_periods
-from kvql_server.catalog.auth import ADMIN, BY_GATEWAY, NAMES, Subject, rights_on
+from kvql_server.catalog.auth import ADMIN, BY_GATEWAY, NAMES, rights_on
 from kvql_server.catalog.records import ADMIN as ADMINISTRATOR
 from kvql_server.catalog.records import NAMESPACE, ROLE, USER, Grant, Namespace, Role, User, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
@@ -31,42 +31,13 @@ GRANTS_MAX: Final = 10_000
 """The maximum number of rights on one namespace. To share it with more users, grant the rights to a role."""
 _PREFIX: Final = re.compile(r"(?:[^%_\\]|\\.)*%", re.DOTALL)
 _SHOWN_MAX: Final = 3
-_REVOCATIONS_MAX: Final = 20
-"""The maximum number of statements in a hint. Repeating the REVOKE afterwards gives the next ones."""
-
-
-class Source(NamedTuple):
-    """A grant that still gives a privilege after a REVOKE."""
-
-    role: str
-    """The role that holds the grant. It is empty if the grantee holds it directly."""
-    namespace: str
-    """The name as it is written in a statement, or ``*``."""
-    prefix: str
-    right: int
-    statement: str
-
-
-class Outcome(NamedTuple):
-    """The result of a GRANT or REVOKE on one namespace, or on ``*``."""
-
-    has_changed: bool
-    sources: Sequence[Source] = ()
-    notices: Sequence[Notice] = ()
 
 
 async def grant(transaction: Transaction, call: Call) -> Result:
     """Carry out ``GRANT … TO u`` and ``REVOKE … FROM u``."""
-    if call.request.grant.role:
-        return await roles.grant(transaction, call)
-    outcome = await change(transaction, call)
-    await refuse_ineffective(transaction, call, [outcome])
-    return Result(notices=list(outcome.notices))
-
-
-async def change(transaction: Transaction, call: Call) -> Outcome:
-    """Grant or revoke privileges. Pass the outcome to ``refuse_ineffective`` before the statement ends."""
     command = call.request.grant
+    if command.role:
+        return await roles.grant(transaction, call)
     rights = sorted(set(command.rights))
     if not rights or not set(rights) <= NAMES.keys():
         raise errors.error(errors.INVALID, "privilege must be READ, WRITE or ADMIN")
@@ -88,7 +59,8 @@ async def change(transaction: Transaction, call: Call) -> Outcome:
         )
     holder = await roles.existing(transaction, call, command.grantee)
     changed = _changed(call, record.grants, rights, prefix, holder.id)
-    has_changed = changed != record.grants
+    if command.revoke and prefix and changed == record.grants:
+        await _refuse_exception(transaction, call, holder, record, rights, prefix)
     if len(changed) > max(GRANTS_MAX, len(record.grants)):
         raise errors.error(
             errors.LIMIT,
@@ -99,30 +71,29 @@ async def change(transaction: Transaction, call: Call) -> Outcome:
     record = msgspec.structs.replace(record, grants=changed, periods=periods)
     transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(record), None)
     await call.access.follow_cache(transaction, call.principal, name, record, command.grantee if command.revoke else "")
-    if not command.revoke:
-        return Outcome(has_changed)
-    return Outcome(has_changed, *_left(await _subject(transaction, call, holder), name, record, min(rights)))
+    return Result(notices=await _left(transaction, call, record, rights) if command.revoke else [])
 
 
-async def _everywhere(transaction: Transaction, call: Call, rights: Sequence[int], prefix: str) -> Outcome:
+async def _everywhere(transaction: Transaction, call: Call, rights: Sequence[int], prefix: str) -> Result:
     """Carry out GRANT and REVOKE with ``ON NAMESPACE *``."""
     command = call.request.grant
     await call.access.check_admin(transaction, call.principal, "grant or revoke privileges on all namespaces")
     holder = await roles.existing(transaction, call, command.grantee)
     perms = holder.perms
+    least = min(rights)
     if ADMIN in rights:
         perms = () if command.revoke else (ADMINISTRATOR,)
-    grants = _changed(call, holder.grants, [right for right in rights if right != ADMIN], prefix, holder.id)
+        rights = [right for right in rights if right != ADMIN]
+    grants = _changed(call, holder.grants, rights, prefix, holder.id)
+    if command.revoke and prefix and grants == holder.grants:
+        await _refuse_exception(transaction, call, holder, Namespace(""), rights, prefix)
     periods = access_periods.after_grants(holder.periods, holder.grants, grants)
     changed: User | Role = msgspec.structs.replace(holder, perms=perms, grants=grants, periods=periods)
     kind = USER if isinstance(holder, User) else ROLE
     transaction.put(SYSTEM_NAMESPACE, kind + command.grantee, encode(changed), None)
     if perms != holder.perms and command.revoke:
         await roles.keep_administrator(transaction, call)
-    has_changed = perms != holder.perms or grants != holder.grants
-    if not command.revoke:
-        return Outcome(has_changed)
-    return Outcome(has_changed, *await _left_anywhere(transaction, call, changed, min(rights)))
+    return Result(notices=await _left_anywhere(transaction, call, least) if command.revoke else [])
 
 
 def _changed(call: Call, grants: tuple[Grant, ...], rights: Sequence[int], prefix: str, id: int) -> tuple[Grant, ...]:
@@ -140,110 +111,65 @@ def _changed(call: Call, grants: tuple[Grant, ...], rights: Sequence[int], prefi
     )
 
 
-async def _subject(transaction: Transaction, call: Call, holder: User | Role) -> Subject:
-    """Return the user or role that a REVOKE names, with everything that it holds."""
-    name = call.request.grant.grantee
+async def _refuse_exception(
+    transaction: Transaction, call: Call, holder: User | Role, record: Namespace, rights: Sequence[int], prefix: str
+) -> None:
+    """Raise 55000 if a wider grant gives a right on a prefix. A REVOKE can't cut a part out of that grant."""
+    command = call.request.grant
     if isinstance(holder, User):
-        return await call.access.with_roles(transaction, name, holder)
-    return Subject(name, holder.id, ADMINISTRATOR in holder.perms, frozenset({(name, holder.id)}), holder.grants)
+        grants = (await call.access.with_roles(transaction, command.grantee, holder)).grants_on(record)
+    else:
+        grants = (*[one for one in record.grants if (one.to, one.id) == (command.grantee, holder.id)], *holder.grants)
+    for wider in grants:
+        if wider.right >= min(rights) and prefix.startswith(wider.prefix):
+            raise errors.error(
+                errors.NOT_READY,
+                f"cannot revoke {NAMES[min(rights)]} on {quote(pattern_of(prefix))} from {command.grantee}, "
+                "because a wider grant includes it",
+                hint=f"the privilege comes from {written(wider, command.namespace, record, command.grantee)}; "
+                "revoke that grant, and then grant the prefixes that should remain",
+                part=pb.PART_PATTERN,
+            )
 
 
-def _source(grant: Grant, name: str, record: Namespace, grantee: str) -> Source:
-    namespace = sql_table(name) if grant in record.grants else "*"
-    role = "" if grant.to == grantee else grant.to
-    return Source(role, namespace, grant.prefix, grant.right, written(grant, name, record, grantee))
-
-
-def _left(subject: Subject, name: str, record: Namespace, right: int) -> tuple[list[Source], list[Notice]]:
-    """Return the grants that still give a right on a namespace, and a notice if the right remains in any way."""
-    if rights_on(subject, record).right < right:
-        return [], []
-    sources = [_source(one, name, record, subject.name) for one in subject.grants_on(record) if one.right >= right]
+async def _left(transaction: Transaction, call: Call, record: Namespace, rights: Sequence[int]) -> list[Notice]:
+    """Return a notice if the user still has the revoked right, for example through a role or a grant on all
+    namespaces."""
+    grantee, name = call.request.grant.grantee, call.request.grant.namespace
+    user = await call.access.catalog.user(transaction, grantee)
+    if user is None:
+        return []
+    subject = await call.access.with_roles(transaction, grantee, user)
+    if rights_on(subject, record).right < min(rights):
+        return []
     why = "an administrator" if subject.is_admin else "the owner" if subject.owns(record) else ""
     if why:
-        return sources, [Notice(f"{subject.name} still has all privileges on {record.noun} {name} as {why}")]
-    message = f"{subject.name} still has the {NAMES[right]} privilege on {record.noun} {name}"
-    return sources, [Notice(message, _origin(sources))]
+        return [Notice(f"{grantee} still has all privileges on {record.noun} {name} as {why}")]
+    grants = [one for one in subject.grants_on(record) if one.right >= min(rights)]
+    text = "; ".join(written(one, name, record, grantee) for one in grants[:3])
+    message = f"{grantee} still has the {NAMES[min(rights)]} privilege on {record.noun} {name}"
+    return [Notice(message, f"the privilege comes from {text}")]
 
 
-async def _left_anywhere(
-    transaction: Transaction, call: Call, holder: User | Role, right: int
-) -> tuple[list[Source], list[Notice]]:
-    """Do the same as ``_left`` for all namespaces."""
-    subject = await _subject(transaction, call, holder)
-    grantee = subject.name
-    everywhere = [one for one in subject.grants if one.right >= right]
-    for name, _ in sorted(subject.names):
-        member = holder if name == grantee else await call.access.catalog.role(transaction, name)
-        if member is not None and ADMINISTRATOR in member.perms:
-            everywhere.append(Grant(name, ADMIN))
-    sources = [_source(one, "", Namespace(""), grantee) for one in everywhere]
-    owned = []
+async def _left_anywhere(transaction: Transaction, call: Call, right: int) -> list[Notice]:
+    """Return a notice if a user still has a right somewhere, after it was revoked on ``*``."""
+    grantee = call.request.grant.grantee
+    user = await call.access.catalog.user(transaction, grantee)
+    if user is None:
+        return []
+    subject = await call.access.with_roles(transaction, grantee, user)
+    if subject.is_admin:
+        return [Notice(f"{grantee} still has all privileges as an administrator")]
+    names = []
     for name, record in await call.access.catalog.namespaces(transaction):
         await call.work.turn()
-        if is_temporary(name):
-            continue
-        grants = [one for one in subject.grants_on(record) if one.right >= right and one not in subject.grants]
-        sources += [_source(one, name, record, grantee) for one in grants]
-        if subject.owns(record):
-            owned.append(name)
-    notices = []
-    if sources:
-        notices.append(Notice(f"{grantee} still has the {NAMES[right]} privilege from other grants", _origin(sources)))
-    if owned:
-        notices.append(Notice(f"{grantee} still has all privileges as the owner of {listed(owned)}"))
-    return sources, notices
-
-
-def _origin(sources: Sequence[Source]) -> str:
-    statements = list(dict.fromkeys(one.statement for one in sources))
-    more = f", and {len(statements) - _SHOWN_MAX:,} more" if len(statements) > _SHOWN_MAX else ""
-    return f"the privilege comes from {'; '.join(statements[:_SHOWN_MAX])}{more}"
-
-
-async def refuse_ineffective(transaction: Transaction, call: Call, outcomes: Sequence[Outcome]) -> None:
-    """Raise 55000 if a REVOKE has removed nothing, although other grants give the privilege on the keys that it names.
-
-    ``call`` is the REVOKE, and ``outcomes`` has its result for each namespace.
-    """
-    command = call.request.grant
-    sources = [source for outcome in outcomes for source in outcome.sources]
-    if not sources or any(outcome.has_changed for outcome in outcomes):
-        return
-    privilege = NAMES[min(command.rights)]
-    prefix = prefix_of(command.pattern) if command.HasField("pattern") else ""
-    if wider := [one for one in sources if len(one.prefix) < len(prefix) and prefix.startswith(one.prefix)]:
-        raise errors.error(
-            errors.NOT_READY,
-            f"cannot revoke {privilege} on {quote(pattern_of(prefix))} from {command.grantee}, "
-            "because a wider grant includes it",
-            hint=f"{_origin(wider[:1])}; revoke that grant, and then grant the prefixes that should remain",
-            part=pb.PART_PATTERN,
-        )
-    if sources := [one for one in sources if one.prefix.startswith(prefix)]:
-        needs_admin = any(one.role or one.namespace == "*" for one in sources)
-        may_run = not needs_admin or (await call.access.subject(transaction, call.principal)).is_admin
-        statements = _revocations(sources, command.grantee, by_prefix=bool(prefix))
-        raise errors.error(
-            errors.NOT_READY,
-            f"{command.grantee} has no such grant to revoke, and would keep {privilege}: {_origin(sources)}",
-            hint=f"{'run' if may_run else 'ask an administrator to run'} {'; '.join(statements[:_REVOCATIONS_MAX])}",
-        )
-
-
-def _revocations(sources: Sequence[Source], grantee: str, *, by_prefix: bool) -> list[str]:
-    """Return the statements that take these grants away from the grantee, and from nobody else."""
-    who = sql_name(grantee)
-    statements = [f"REVOKE {sql_name(role)} FROM {who}" for role in sorted({one.role for one in sources} - {""})]
-    own: dict[str, set[int]] = {}
-    for one in sources:
-        if not one.role:
-            where = f" WHERE KEY LIKE {quote(pattern_of(one.prefix))}" if by_prefix else ""
-            own.setdefault(one.namespace + where, set()).add(one.right)
-    for scope, rights in own.items():
-        privileges = ", ".join(NAMES[right] for right in sorted(rights))
-        statements.append(f"REVOKE {privileges} ON NAMESPACE {scope} FROM {who}")
-    return statements
+        if not is_temporary(name) and rights_on(subject, record).right >= right:
+            names.append(name)
+    if not names:
+        return []
+    shown = ", ".join(names[:_SHOWN_MAX]) + (f" and {len(names) - _SHOWN_MAX:,} more" if names[_SHOWN_MAX:] else "")
+    hint = f"a REVOKE on * only removes the grants on *; to see the others, run SHOW GRANTS FOR {sql_name(grantee)}"
+    return [Notice(f"{grantee} still has the {NAMES[right]} privilege on {shown}", hint)]
 
 
 def written(grant: Grant, name: str, record: Namespace, holder: str) -> str:

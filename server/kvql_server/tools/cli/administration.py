@@ -126,27 +126,28 @@ def _creation(name: str) -> str:
 def apply(run: Run, listed: Sequence[Listed], login: str) -> list[str]:
     """Create the users of ``users.json`` that are missing, and give all of them the permissions in the file. Passwords
     of existing users do not change. ``login`` is the administrator who does this. Returns messages about users that
-    were not created or changed."""
-    existing = {name: is_admin for name, is_admin, *_ in run("SHOW USERS")}
+    were not created, or who remain administrators."""
+    existing = {name for name, *_ in run("SHOW USERS")}
     notes = []
     # Create users and grant rights before revoking any, so that there is always an administrator. Revoke the right of
     # ``login`` last, because this user makes all other changes.
     for user in sorted(listed, key=lambda user: (user.name in existing and not user.perms, user.name == login)):
         try:
-            if user.name not in existing:
+            if user.name in existing:
+                run(_right(user.name, admin=bool(user.perms)))
+            else:
                 add(run, user.name, user.password, admin=bool(user.perms))
                 run(_creation(user.name))
-            elif user.perms or existing[user.name]:
-                run(_right(user.name, admin=bool(user.perms)))
         except Error as e:
             if e.sqlstate == errors.NOT_SUPPORTED:  # on this server, only administrators create namespaces
-                continue
-            if e.sqlstate == errors.NOT_READY:
-                notes.append(f"{user.name} is still an administrator through a role; {e.hint}")
                 continue
             if e.sqlstate != errors.DUPLICATE_USER:
                 raise
             notes.append(f"not created: {e.message}")
+    ordinary = {user.name for user in listed if not user.perms}
+    for name, is_admin, *_ in run("SHOW USERS"):
+        if is_admin and name in ordinary:
+            notes.append(f"{name} is still an administrator through a role; to see which, run SHOW ROLES")
     return notes
 
 

@@ -111,13 +111,9 @@ async def _on_tables(changes: Schema, command: pb.GrantSchemaCommand) -> None:
     if not await schemas.may_use(changes.transaction, await changes.subject(), command.name):
         raise schemas.no_schema(command.name)
     await roles.existing(changes.transaction, call, command.grantee)
-    outcomes = []
     for table, _ in await changes.visible():
         await call.work.turn()
         if schema_of(table) == command.name:
             one = pb.GrantCommand(revoke=command.revoke, grantee=command.grantee, rights=rights, namespace=table)
             own = call.nested(pb.Request(grant=one))
-            outcomes.append(await grants.change(changes.transaction, own))
-            changes.notices += outcomes[-1].notices
-    whole = pb.GrantCommand(revoke=command.revoke, grantee=command.grantee, rights=rights)
-    await grants.refuse_ineffective(changes.transaction, call.nested(pb.Request(grant=whole)), outcomes)
+            changes.notices += (await grants.grant(changes.transaction, own)).notices
