@@ -25,7 +25,6 @@ from kvql_server.sql.expressions.library import casts, type_mismatch_detection
 from kvql_server.sql.expressions.library.surprises import kind_of
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.own_order import sortable
-from kvql_server.sql.scans import time_windows
 from kvql_server.transaction import Transaction
 
 FOUND_MAX: Final = 8192
@@ -170,9 +169,12 @@ def _with_spelt(lookup: Lookup, found: Sequence[Restriction]) -> Lookup:
         if not equality.spelt:
             continue
         before = ["".join([part + PART for part in parts]) for parts in product(*_equal(index, found)[:at])]
-        if sieve is None and (sieve := time_windows.for_equality(before, equality.constants)):
-            ranges += sieve.ranges
-            continue
+        if sieve is None and type(equality.constants[0]) is str:
+            from kvql_server.sql.scans import time_windows
+
+            if sieve := time_windows.for_equality(before, equality.constants):
+                ranges += sieve.ranges
+                continue
         for start in before:
             ranges += _string_ranges(start, equality.spelt)
     if not ranges:
@@ -466,7 +468,11 @@ def _lookup(
     first = type(rest[0].constants[0])
     rest = [r for r in rest if not r.allows_others] or [r for r in rest if type(r.constants[0]) is first]
     before = [term + PART if term else "" for term in terms_found]
-    rest, sieve = time_windows.for_range(before, rest, order) or (rest, None)
+    sieve = None
+    if rest[0].doubted:  # its constant is a time
+        from kvql_server.sql.scans import time_windows
+
+        rest, sieve = time_windows.for_range(before, rest, order) or (rest, None)
     bounds = [_bounds(one) for one in rest]
     bounds += [_row_bounds(one) for one in rest if one.then and one.then.path in index.paths[len(equal) + 1 :][:1]]
     start, end = max([low for low, _ in bounds]), min([high for _, high in bounds])
