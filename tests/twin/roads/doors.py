@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import threading
 from contextlib import AsyncExitStack
 from functools import cache
@@ -29,7 +30,8 @@ def failure(error: kvql.Error) -> Outcome:
 
 
 def success(cursor, rows) -> Outcome:
-    notices = [(one.message, one.hint) for one in cursor.notices]
+    # The numbers of revisions differ, because a server also needs some for the keys of repeated requests.
+    notices = [(re.sub(r"revision \d+", "revision n", one.message), one.hint) for one in cursor.notices]
     shown = [repr(row) for row in rows]
     counts = {"count": cursor.rowcount, "changes": cursor.changes}
     return {"error": None, "columns": cursor.columns, "rows": shown, "notices": notices, **counts}
