@@ -107,7 +107,7 @@ def test_on_a_terminal(tmp_path: Path, elsewhere: Path) -> None:
         wrong.write_text("a-wrong-word-1\n")
         wrong.chmod(0o600)
         with pytest.raises(subprocess.CalledProcessError):
-            run(f"{command} --password-file {wrong}", elsewhere, "GET a")
+            run(f"{command.partition(' --password-file ')[0]} --password-file {wrong}", elsewhere, "GET a")
         terminal.expect_exact('login actor="admin"')
         assert " login " not in terminal.before
         terminal.expect_exact('result="denied"')
