@@ -36,7 +36,20 @@ _DAMAGED: Final = object()
 
 
 class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
-    """Values are pickled, as in Django's own backends. The default namespace is ``django``."""
+    """Values are pickled, as in Django's own backends. The default namespace is ``django``.
+
+    Use the option ``max_bytes`` instead of ``MAX_ENTRIES`` and ``CULL_FREQUENCY``.
+
+    ``set_many`` and ``delete_many`` write up to 1,000 keys in each commit. If one value in ``set_many`` is rejected,
+    the values before it are stored, and the remaining keys are deleted.
+
+    If ``set`` fails, the old value is deleted before the error is raised. If the server is unreachable, this process
+    deletes the key before its next operation instead, unless someone has written it since. It remembers up to 100,000
+    such keys.
+
+    While the cache is damaged, reads are misses, ``add`` returns False, ``set_many`` returns all its keys as failed,
+    and ``clear`` does nothing.
+    """
 
     def __init__(self, location: str | os.PathLike[str], params: Mapping[str, Any]) -> None:
         super().__init__(params)
