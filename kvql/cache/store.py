@@ -245,6 +245,10 @@ class Cache(Store[V, K]):
         you must pass a ``key`` function that covers that object (``TypeError``). You get a warning if captured data
         differs from the previous run of the same code.
 
+        Changes that the function itself makes to captured data, such as ``calls.append(item)``, don't invalidate its
+        results. KVQL can't tell them from another thread's changes during the call, so keep such counters apart from
+        your settings.
+
         Pass ``name`` to start the keys with a fixed name, so that another application can remove results with
         ``delete``. The code and the captured data still count, except for the current time in a decorator.
 
