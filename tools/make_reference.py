@@ -19,7 +19,7 @@ from kvql.errors import ResultWarning
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "server"), str(ROOT / "shell")]
 
-from tools.reference import classes, functions, pages, statements, tables, topics  # noqa: E402 - needs the path from above
+from tools.reference import functions, pages, statements, tables, topics  # noqa: E402 - needs the path from above
 
 
 def made() -> dict[Path, str]:
@@ -30,7 +30,6 @@ def made() -> dict[Path, str]:
         "functions.md": tables.functions(),
         "types.md": tables.types(),
         "errors.md": tables.error_codes(),
-        "statement-classes.md": classes.page(families),
         **pages.parts(),
     }
     for family in families:

@@ -66,7 +66,11 @@ class Column(Node):
 @node
 class Star(Node):
     """The ``*`` in ``SELECT *`` or ``count(*)``. In ``orders.*``, ``qualifier`` is ``orders``. In
-    ``orders.value.*``, ``path`` has the further names. ``excluded`` has the names after EXCLUDE."""
+    ``orders.value.*``, ``path`` has the further names. ``excluded`` has the names after EXCLUDE.
+
+    The parser also adds a star where the text implies one, as in ``FROM orders``. Its ``span`` then covers the whole
+    query or table.
+    """
 
     qualifier: str | None = None
     path: tuple[str, ...] = ()
