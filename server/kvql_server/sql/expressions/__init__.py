@@ -16,6 +16,27 @@ Start with ``binder`` and ``code_generator``. An expression goes through these s
 ``access_path`` and ``index_predicates`` work out which keys and index entries a condition needs. Among the subpackages,
 ``postgres`` applies PostgreSQL's typing rules, ``likely_mistakes`` finds statements that probably don't do what
 was meant, and ``decompiler`` turns a request back into a syntax tree.
+
+To add an operator, follow ``docs/internals/recipes.md``. There is more to edit if the operator:
+
+- names its result column: ``column_name`` in ``kvql/compiler/operands.py``.
+- carries a name, or is a kind of cast: ``NAMED`` in ``trees``, and ``cast_rules`` for a cast.
+- determines a parameter's type, as ``$1 > 5`` does: ``_wanted`` in ``sql.type_inference.parameters``.
+- takes two numbers, times or Booleans: ``_ALIKE`` in the same module. In the operator's handler, call
+  ``comparands.meet`` to convert a literal such as ``'5'``.
+- searches or builds long strings: ``_COSTS`` in ``sql.costing``.
+- searches a string, and should skip other types: ``_SEARCHES`` in ``code_generator``, and ``_search`` in
+  ``postgres.operators``. Follow the ``like`` handler and ``runtime.matches``. ``_search`` only decodes ``bytea`` for
+  LIKE, so extend it or reject that type.
+- can never fail: ``_never_raises`` in ``typed_tree``.
+- needs a new precedence level: the grammar, and ``Level`` in ``kvql/printer/expressions.py``, whose numbers must stay
+  consecutive. Also update how the next looser operator prints its operands.
+- should work with ANY and ALL: the ``each`` alternatives in the grammar, and ``quantifiers``.
+- behaves differently in PostgreSQL's dialect: ``_RULES`` in ``postgres.operators``, and
+  ``sql.ddl_printing.translation``.
+
+You shouldn't have to edit index selection, grouping, ON CONFLICT, the vectorised operators or undo, because they read
+the typed tree. If one of them needs a new fact, add it to ``TypedNode``.
 """
 
 from kvql_server.sql.expressions.batch_function_builder import notices, page_function, refuse_mistakes, test_function
