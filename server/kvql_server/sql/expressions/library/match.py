@@ -278,7 +278,7 @@ def _invalid(error: Exception) -> Error:
     return errors.error(
         errors.INVALID_REGEX,
         f"invalid regular expression: {shown}",
-        hint="KVQL uses RE2 syntax, which does not support backreferences or lookaround",
+        hint="KVQL uses RE2 syntax, which does not support backreferences",
     )
 
 
