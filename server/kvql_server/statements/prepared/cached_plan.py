@@ -27,6 +27,7 @@ from kvql_server.sql.expressions import runtime
 from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.constants import Constants, Known
 from kvql_server.sql.expressions.memory_metering import operand_bytes_max
+from kvql_server.sql.history import as_of
 from kvql_server.sql.operators.shared_catalog_rows import Listing
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning import table_opening
@@ -43,7 +44,7 @@ _HANDLED: Final = Handled(
     Request=f"{SETTINGS} queries select locks_rows exact_values",
     SelectCommand="namespace from_session projections where distinct group_by group_all having order_by limit offset "
     "alias joins sources distinct_on named column_names grouping_sets qualify limit_expression offset_expression "
-    "with_ties locks",
+    "with_ties locks history",
 )
 _PLAN_BYTES, _STEP_BYTES, _KNOWN_BYTES = 16_384, 2_560, 320
 """The estimated memory of a plan, of each step that it has translated, and of each value that it computes again."""
@@ -56,7 +57,7 @@ _KNOWNS_PER_STEP: Final = 8
 
 
 def _may_keep(request: pb.Request) -> bool:
-    """Return whether a request is a query on present rows. One without sources computes its row while it is planned."""
+    """Return whether a request is a query without AS OF. One without sources computes its row while it is planned."""
     command = request.select
     has_sources = bool(request.queries or command.sources or command.namespace or command.from_session)
     return has_sources and _HANDLED.covers(request) and all(map(_HANDLED.covers, [command, *request.queries]))
@@ -75,6 +76,12 @@ class _Source(NamedTuple):
 def _access(transaction: Transaction, name: str) -> object:
     """Return all that a plan has learnt from its transaction about a namespace."""
     return transaction.reach(name), transaction.guards.is_tracked, transaction.reading.can_push(name)
+
+
+def _is_plain_history(table: Table) -> bool:
+    """Return whether a table is a history whose columns stay the same as old commits expire."""
+    record = table.record
+    return table.is_history and not (table.of_members or record.changes or record.layouts or record.keyed_after)
 
 
 def _is_near(size: int, other: int) -> bool:
@@ -209,13 +216,17 @@ class CachedPlan:
         self._state = state
 
     def _note_sources(self, transaction: Transaction, planner: Planner) -> dict[Hashable, object]:
-        """Remember what each name has meant. Return the rows of the namespaces of the catalog."""
+        """Remember what each name has meant. Return what each run must open again: the rows of the namespaces of the
+        catalog, and the readers of histories."""
         sources: dict[str, _Source] = {}
         listings: dict[Hashable, object] = {}
         for query in planner.queries.values():
             for table in query.tables.values():
-                if not isinstance(table, Table) or not table.is_current:
+                if not isinstance(table, Table):
                     raise Unusual
+                if not table.is_current:
+                    need(_is_plain_history(table))
+                    listings[table] = table.reader
                 self._note_table(transaction, table, sources)
             for at, other in query.others.items():
                 name = self._call.namespace(query.sources[at].name)
@@ -273,6 +284,7 @@ class CachedPlan:
             for searches in self._searches:
                 searches.renew(transaction)
         except (Unusual, Error):
+            self._closing.close()
             call.work.check()  # after a cancellation, a thread may still be computing
             self._end()
             return False
@@ -282,7 +294,7 @@ class CachedPlan:
         return True
 
     async def _open(self, transaction: Transaction) -> dict[Hashable, object]:
-        """Open the sources, and raise ``Unusual`` if one has changed. Return the rows of those of the catalog."""
+        """Open the sources, and raise ``Unusual`` if one has changed. Return the same as ``_note_sources``."""
         call = self._call
         listings: dict[Hashable, object] = {}
         if self._reads_catalog:
@@ -299,6 +311,9 @@ class CachedPlan:
                 need(_is_near(size, now) and _access(transaction, name) == access)
                 for table in tables:
                     table.size = now
+                    if table.is_history:
+                        listings[table] = reader = await as_of.history_of(transaction, call, name, table.record)
+                        self._closing.callback(reader.close)
         for types in self._documents:
             need(await types.holds(transaction, call))
         return listings

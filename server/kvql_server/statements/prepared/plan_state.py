@@ -39,6 +39,7 @@ from kvql_server.sql.expressions.library.date_string_comparisons import Dates
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.memory_metering import Meter
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
+from kvql_server.sql.history.as_of import History
 from kvql_server.sql.operators.shared_catalog_rows import Listing
 from kvql_server.sql.scans.index_choice import Lookup
 from kvql_server.sql.scans.pushdown import Pushed
@@ -48,7 +49,7 @@ from kvql_server.transaction import Transaction
 
 _PACKAGES: Final = ("kvql_server.sql.operators.", "kvql_server.sql.scans.")
 _WITH_STATE: Final = (Memory, Builder, Constants, Skipped, FieldPath, Decoder, Dates, Meter)
-_OF_REQUEST: Final = (Work, Transaction, Held, Listing, Lane)
+_OF_REQUEST: Final = (Work, Transaction, Held, Listing, Lane, History)
 _OF_CONSTANTS: Final = (Lookup, Search, Path, Condition, Pushed)
 _VALUES: Final = (
     NoneType, int, float, Decimal, str, bytes, date, time, timedelta, tzinfo, frozenset, range, Enum, type, Json,

@@ -394,6 +394,30 @@ def test_a_repeated_query_on_earlier_states_leaves_no_snapshot_open(con, source)
         assert not executor_of(con).engine._store.readers
 
 
+def test_a_plan_on_a_history_is_kept_and_sees_later_commits(con, plannings):
+    text = "SELECT key.event, value FROM HISTORY OF flags WHERE key = ? ORDER BY key.revision"
+    con.executescript("CREATE NAMESPACE flags; USE flags; PUT a 1; PUT b 2")
+    assert [len(con.execute(text, [key]).fetchall()) for key in "aba"] == [1, 1, 1]
+    con.executescript("UPSERT b 3; DELETE a")
+    plannings.clear()
+    assert [value for _, value in con.execute(text, ["b"])] == [2, 3]
+    assert con.execute(text, ["a"]).fetchall()[-1] == ("DELETE", None)
+    assert not plannings
+    con.executescript("DROP NAMESPACE flags; CREATE NAMESPACE flags; USE flags; PUT b 4")
+    assert [value for _, value in con.execute(text, ["b"])] == [4]
+    assert not executor_of(con).engine._store.readers
+
+
+def test_a_query_on_a_history_follows_a_dropped_column(con, plannings):
+    text = "SELECT * FROM HISTORY OF t WHERE id = ?"
+    con.executescript("CREATE TABLE t (id integer PRIMARY KEY, n integer); INSERT INTO t VALUES (1, 5), (2, 6)")
+    before = [con.execute(text, [number]).fetchall() for number in (1, 2, 1)][-1]
+    con.executescript("ALTER TABLE t DROP COLUMN n; ALTER TABLE t ADD COLUMN m integer DEFAULT 7")
+    planned_anew = con.execute("SELECT * FROM HISTORY OF t AS other WHERE id = 1").fetchall()
+    assert planned_anew != before
+    assert [con.execute(text, [1]).fetchall() for _ in range(4)] == [planned_anew] * 4
+
+
 def test_a_constant_key_stays_null_in_the_total(con, plannings):
     for number in range(5):
         rows = ask(con, f"SELECT '{number}'::text FROM pets GROUP BY ROLLUP ('{number}'::text)")
