@@ -49,16 +49,26 @@ class Like:
         plain = first.index(None) if None in first else len(first)
         self.prefix = "" if insensitive else "".join(c for c in first[:plain] if c is not None)
         self.exact = self.prefix if self._single and plain == len(first) and not insensitive else None
+        self._part = None
+        """If the pattern is ``%text%``: the text."""
+        if len(pieces) == 3 and not (self._first or self._last):
+            self._part = _text_of(pieces[1])
+        self._start = _text_of(self._first)
+        self._end = _text_of(self._last)
         self._length_min = sum(map(len, pieces))
         self._length_max = STEPS_MAX // max([len(piece) for piece in pieces[1:-1] if None in piece], default=1)
 
     def matches(self, text: str) -> bool:
         if self._insensitive:
             text = lower(text)
-        if self._single:
-            return len(text) == len(self._first) and _at(self._first, text, 0)
+        if self._part is not None:
+            return self._part in text
         if len(text) < self._length_min:
             return False
+        if not (_at(self._first, text, 0) if self._start is None else text.startswith(self._start)):
+            return False
+        if self._single:
+            return len(text) == len(self._first)
         if len(text) > self._length_max:
             raise errors.error(
                 errors.LIMIT,
@@ -66,7 +76,7 @@ class Like:
                 hint="use fewer _ wildcards, or break up the pattern with %",
             )
         end = len(text) - len(self._last)
-        if not _at(self._first, text, 0) or not _at(self._last, text, end):
+        if not (_at(self._last, text, end) if self._end is None else text.endswith(self._end)):
             return False
         at = len(self._first)
         for finder in self._middle:
@@ -97,16 +107,19 @@ def split(pattern: str, escape: str) -> list[_Piece]:
     return pieces
 
 
+def _text_of(piece: _Piece) -> str | None:
+    """Return the only text that a piece matches, or None if it has a ``_``."""
+    return None if None in piece else "".join(piece)  # type: ignore[arg-type]  # the piece has no None
+
+
 def _at(piece: _Piece, text: str, at: int) -> bool:
-    if None not in piece:
-        return text.startswith("".join(piece), at)  # type: ignore[arg-type]  # the piece has no None
     return all(c is None or c == text[at + i] for i, c in enumerate(piece))
 
 
 class _Finder:
     def __init__(self, piece: _Piece) -> None:
         self._length = len(piece)
-        self._text = "".join(piece) if None not in piece else None  # type: ignore[arg-type]  # no None in it
+        self._text = _text_of(piece)
         if self._text is None:
             any_character = sum(1 << i for i, c in enumerate(piece) if c is None)
             self._masks = {
