@@ -24,7 +24,7 @@ _MARK: Final = 0x5EED << 30
 _MILLISECOND: Final = timedelta(milliseconds=1)
 _KINDS: Final = (
     ast.Select, ast.Insert, ast.Update, ast.Delete, ast.Get, ast.Has, ast.Put, ast.Upsert, ast.UpdateKey,
-    ast.DeleteKeys, ast.Expire, ast.Persist, ast.Take, ast.Push, ast.Pop,
+    ast.DeleteKeys, ast.Expire, ast.Persist, ast.Take, ast.Push, ast.Pop, ast.Count,
 )  # fmt: skip
 
 

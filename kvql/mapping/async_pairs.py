@@ -526,7 +526,8 @@ class AsyncPairs(ABC, OfTypes[V, K]):
         if checked_prefix(prefix) and self._any_keys:
             return sum([1 async for _ in self._keys(prefix)])
         if prefix:
-            rows = await self._rows("COUNT LIKE ?", [pattern_of(prefix)], writes=False)
+            select = f"SELECT count(*) WHERE {self.__key_column} LIKE ?"  # unlike COUNT LIKE, this can be prepared
+            rows = await self._rows(select, [pattern_of(prefix)], writes=False)
         else:
             rows = await self._rows("COUNT", writes=False)
         return int(rows[0][0]) if rows else 0

@@ -523,7 +523,8 @@ class Pairs(ABC, OfTypes[V, K]):
         if checked_prefix(prefix) and self._any_keys:
             return sum([1 for _ in self._keys(prefix)])
         if prefix:
-            rows = self._rows("COUNT LIKE ?", [pattern_of(prefix)], writes=False)
+            select = f"SELECT count(*) WHERE {self.__key_column} LIKE ?"  # unlike COUNT LIKE, this can be prepared
+            rows = self._rows(select, [pattern_of(prefix)], writes=False)
         else:
             rows = self._rows("COUNT", writes=False)
         return int(rows[0][0]) if rows else 0

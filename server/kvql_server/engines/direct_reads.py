@@ -22,6 +22,9 @@ class Direct(Protocol):
 
     def get(self, namespace: str, key: str) -> Entry | None: ...
 
+    def prefetch(self, namespace: str, keys: Sequence[str]) -> None:
+        """Get ready for ``get`` with each of these keys. Neighbours share the work of reading their block."""
+
     def page(
         self, namespace: str, start: str, end: str | None, order: Order, limit: int
     ) -> tuple[Sequence[str], Sequence[Entry], str | None]:
@@ -36,6 +39,9 @@ class Direct(Protocol):
         """Find pairs by an index, as ``Snapshot.find`` does."""
 
     def count(self, namespace: str) -> int: ...
+
+    def has_only_permanent(self, namespace: str) -> bool:
+        """Return whether none of the namespace's current pairs has an expiry time."""
 
     def changed(self, namespace: str) -> int:
         """Return the revision of the last commit that changed a namespace."""

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from kvql_server.transaction.read_digest import ReadDigest
 
 _FIRST_PAIRS: Final = 128
+_PREFETCHED_MIN: Final = 4
 _OWN_MAX: Final = 1024
 """The number of own writes to a namespace up to which a range is read. Each is compared with its ends."""
 CHARACTERS: Final = 100
@@ -129,6 +130,8 @@ class Reader:
         self.left -= len(keys)
         if self.left < 0:
             raise TooMany
+        if len(keys) >= _PREFETCHED_MIN:
+            self.direct.prefetch(storage, keys)
         return [(key, entry) for key in keys if (entry := get(storage, key)) is not None]
 
     def range(self, storage: str, start: str, end: str | None, order: Order, first: int = _FIRST_PAIRS) -> Pairs:
@@ -149,6 +152,10 @@ class Reader:
     def has_written(self, storage: str) -> bool:
         """Return whether earlier statements of the transaction have changed a namespace."""
         return False
+
+    def shows_all(self, storage: str) -> bool:
+        """Return True if each entry of an index stands for a pair that this reader sees."""
+        return self.direct.has_only_permanent(storage)
 
     def find(self, storage: str, search: Search) -> Found:
         return self.look(storage, search)
@@ -276,6 +283,10 @@ class TransactionReader(Reader):
 
     def has_written(self, storage: str) -> bool:
         return storage in self._transaction.writes.writes
+
+    def shows_all(self, storage: str) -> bool:
+        transaction = self._transaction
+        return not self.has_written(storage) and transaction.reading.shows_all(transaction.name(storage))
 
     def look(self, storage: str, search: Search) -> Found:
         indexes = self._transaction.indexes

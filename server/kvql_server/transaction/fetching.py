@@ -5,7 +5,7 @@ A function cannot wait. So it ends when it needs a pair that is not here yet, an
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final, NoReturn, TypeVar
 
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Snapshot
@@ -33,6 +33,9 @@ class Fetched:
             return self._known[storage, key]
         self._left -= storage != SYSTEM_NAMESPACE
         raise TooMany if self._left < 0 else _Wanted(storage, key)
+
+    def prefetch(self, storage: str, keys: Sequence[str]) -> None:
+        """Do nothing, because ``get`` fetches only a few pairs."""
 
     def page(self, *_: Any) -> NoReturn:
         raise TooMany

@@ -384,6 +384,13 @@ class Resident:
         """Load a part of a much-used index, for a large request that has found or checked this many entries."""
         self._load_index_page(table, index, _INDEX_FACTOR * count)
 
+    def load_small_index(self, table: Table, index: Index) -> None:
+        """Load a page of a small index, once its searches have spent as much time in the layers as loading takes."""
+        stored = index.entries
+        if type(stored) is StoredEntries and stored.totals.pairs <= SMALL_WEIGHT and stored.read > stored.totals.pairs:
+            with self._store.mutex:
+                self._load_index_page(table, index, _PAGE_ENTRIES)
+
     def _load_index_page(self, table: Table, index: Index, limit: int) -> None:
         stored = index.entries
         if type(stored) is not StoredEntries or stored.read <= stored.totals.pairs or self._store.threads.is_on:
@@ -480,8 +487,7 @@ class Resident:
         store = self._store
         for table in store.tables.values():
             for index in table.indexes.values():
-                if type(index.entries) is StoredEntries and index.entries.totals.pairs <= SMALL_WEIGHT:
-                    self._load_index_page(table, index, _PAGE_ENTRIES)
+                self.load_small_index(table, index)
         tables = sorted(store.tables.values(), key=lambda table: (table.in_layers is None, -_bytes(table)))
         excess = sum(map(_bytes, tables)) - self.budget
         for table, load in self._loads.items():

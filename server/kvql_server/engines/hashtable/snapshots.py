@@ -93,6 +93,8 @@ class Snapshot(base.Snapshot):
         if found:
             states = [table.entries.get(key) or found.get(key) or table.get(key) for key in keys]
             return [visible(entry, self.revision, self.time) for entry in states]
+        if table.in_layers is not None and len(keys) > 1 and not self._store.threads.may_wait:
+            table.in_layers.prefetch([key for key in keys if key not in table.entries])
         entries = list(map(table.entries.get if table.in_layers is None else table.get, keys))
         if table.is_plain(self.revision):
             return entries  # type: ignore[return-value]  # a plain table has no marks for removed keys
@@ -193,6 +195,7 @@ class Snapshot(base.Snapshot):
             if index is not None and type(index.entries) is StoredEntries and threads.may_wait:
                 return index.find(search, self.revision, await index.entries.fetch(search, threads))
             if index is not None and index.is_stored and self._store.resident is not None:
+                self._store.resident.load_small_index(table, index)
                 found = self._store.indexes.find(namespace, search, self.revision)
                 if found is not None and len(found.keys) >= LARGE_READ:
                     self._store.resident.load_index_share(table, index, len(found.keys))

@@ -22,7 +22,7 @@ from kvql_server.engines.threads import FEW_KEYS
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
 
-_LOOK_UP_PAIRS: Final = 32
+_LOOK_UP_PAIRS: Final = 48
 """The number of small pairs that can be loaded in the time of one look-up in the layers."""
 
 
@@ -82,6 +82,25 @@ class Direct:
             return entry
         return visible(entry, self.revision, self.time)
 
+    def prefetch(self, namespace: str, keys: Sequence[str]) -> None:
+        table = self._table(namespace)
+        if table is None or (in_layers := table.in_layers) is None:
+            return
+        missing = [key for key in keys if key not in table.entries and key not in in_layers.cache]
+        if len(missing) < 2:
+            return
+        if self.store.threads.may_wait:
+            with suppress(Unusual):  # ``get`` decides what to do about a block that the system hasn't cached
+                self.store.threads.read_cached(partial(in_layers.prefetch, missing))
+                in_layers.read += table.loadable(_LOOK_UP_PAIRS * len(missing))
+                self.store.want(table)
+            return
+        with self._shield:
+            if table.in_layers is in_layers:  # a signal handler may have written some keys, or loaded the table
+                in_layers.prefetch([key for key in missing if key not in table.entries])
+                assert self.store.resident is not None
+                self.store.resident.note_look_up(table, _LOOK_UP_PAIRS * len(missing))
+
     def page(
         self, namespace: str, start: str, end: str | None, order: Order, limit: int
     ) -> tuple[Sequence[str], Sequence[Entry], str | None]:
@@ -131,6 +150,8 @@ class Direct:
                     return self.store.threads.read_cached(partial(index.find, search, self.revision))
             return cast(Found | None, self._from_file(namespace, search))
         with self._shield:
+            if table is not None and self.store.resident is not None:
+                self.store.resident.load_small_index(table, index)
             return index.find(search, self.revision)
 
     def holds(self, guards: Sequence[Guard]) -> bool:
@@ -146,6 +167,10 @@ class Direct:
         if table is not None and (table.changed > self.revision or self.store.wheel.earliest <= self.time):
             raise Unusual
         return 0 if table is None else table.live
+
+    def has_only_permanent(self, namespace: str) -> bool:
+        table = self._table(namespace)
+        return table is not None and not table.expiring
 
     def changed(self, namespace: str) -> int:
         """Return the revision of the last commit that changed a namespace."""

@@ -160,6 +160,36 @@ class Decoder:
                 self._read = narrow_decoder(self._names)
         return self.decoded
 
+    def member_reader(self, path: FieldPath) -> Callable[[Any], Any]:
+        """Return a function that reads a member of an object as ``present(path(value))`` does, with fewer calls."""
+        [name] = path.steps
+
+        def member(value: Any) -> Any:
+            if value is not self.last:
+                if type(value) is not Json:
+                    return present(path(value))
+                if (read := self._read) is None:
+                    self(value)
+                else:
+                    try:
+                        self.decoded = read(value.text)
+                    except (msgspec.ValidationError, RecursionError):
+                        return present(path(value))
+                    self.last = value
+            if type(row := self.decoded) is dict:
+                kind = type(found := row.get(name, MISSING))
+                if (
+                    kind is str
+                    or (kind is int and INTEGER_MIN <= found <= INTEGER_MAX)
+                    or found is None
+                    or kind is bool
+                ):
+                    path.found = True
+                    return found
+            return present(path(value))
+
+        return member
+
 
 IN_TEXT: Final = -1
 """The key in ``FieldPath.names`` which records that a TEXT value seems to be JSON with the field."""

@@ -25,7 +25,7 @@ SPARE_MAX: Final = 1000
 """The number of needless pairs that are read by an index in about the time of a small scan."""
 GIVEN_UP: Final = Page((), ())
 """``read`` yields this page before it reads all pairs. The caller may read their columns instead."""
-_PASSED_MIN: Final = 16
+PASSED_MIN: Final = 16
 """A smaller OFFSET is not worth a search of its own."""
 
 
@@ -229,7 +229,7 @@ async def _in_order(
     if rows.moves_nulls:
         rounds.move_nulls(lookup.equal)
     rounds.nulls_ahead = rows.nulls_ahead
-    if rows.offset >= _PASSED_MIN and not others:
+    if rows.offset >= PASSED_MIN and not others:
         await _pass_offset(transaction, namespace, path, rounds, rows)
     rounds.turned = rows.wanted if rows.turn_in(lookup) else 0
     most = min(rows.wanted + rows.spare, FOUND_MAX)
@@ -251,14 +251,21 @@ async def _pass_offset(transaction: Transaction, namespace: str, path: Path, rou
     counts_all = path == FULL and not is_written and transaction.reading.shows_all(namespace)
     search = rounds.search._replace(limit=rows.offset, needs_keys=not counts_all)
     found = await transaction.indexes.find(namespace, search)
-    if found is None or found.changed or found.rest is None or not is_ordered(found.rest):
+    if found is None or (last := last_passed(found)) is None:
         return
     if counts_all:
         rows.passed = rows.offset
     else:
         async for page in pages(transaction, namespace, path, found.keys):
             rows.passed += len(page.keys)
-    rounds.start_after(found.rest, rows.passed)
+    rounds.start_after(last, rows.passed)
+
+
+def last_passed(found: Found) -> str | None:
+    """Return the last of the entries that were found for OFFSET, or None if a walk can't start after it."""
+    if found.changed or found.rest is None or not is_ordered(found.rest):
+        return None
+    return found.rest
 
 
 class Rounds:

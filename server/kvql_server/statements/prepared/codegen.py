@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from kvql_server.sql.expressions import Builder
     from kvql_server.sql.expressions.access_path import Path
     from kvql_server.sql.expressions.constants import Constants, Known
-    from kvql_server.sql.expressions.fields import FieldPath
 
 STEPS_MAX: Final = 300
 LENGTH_MAX: Final = 4_096
@@ -38,9 +37,10 @@ LENGTH_MAX: Final = 4_096
 NUMBER_MAX: Final = 2**31
 _NAME: Final = re.compile(r"\b[a-z]\w*")
 _HANDLED: Final = Handled(
-    Request=f"{SETTINGS} queries get has delete expire write push pop select insert update_rows delete_rows",
+    Request=f"{SETTINGS} queries get has list delete expire write push pop select insert update_rows delete_rows",
     GetCommand="keys",
     HasCommand="keys",
+    ListCommand="namespace",  # without the other fields, it is a COUNT of all keys
     DeleteCommand="keys",
     ExpireCommand="key ttl_ms",
     PushCommand="key values",
@@ -107,21 +107,6 @@ def _absent(builder: Builder) -> list[Notice]:
     need(not any(map(metadata_meant, found)))  # the executor searches other pairs
     need(all(one.sqlstate != SLIP for one in found))  # its hint needs the values of this execution
     return found
-
-
-def _member(path: FieldPath, present: Callable[[Any], Any]) -> Callable[[Any], Any]:
-    """Return a function that reads a member of an object as ``present(path(value))`` does, in a third of the time."""
-    decoder, decode, name = path.decode, path.decode.__call__, path.steps[0]
-
-    def member(value: Any) -> Any:
-        if type(value) is Json and type(row := decoder.decoded if value is decoder.last else decode(value)) is dict:
-            found = row.get(name)
-            if type(found) is str or (type(found) is int and -(2**63) <= found < 2**63):
-                path.found = True
-                return found
-        return present(path(value))
-
-    return member
 
 
 @lru_cache(maxsize=128)
@@ -344,7 +329,7 @@ class Code:
         after += [f"{name}.last = {name}.decoded = None" for name in map(self.bind, {p.decode: 0 for p in paths})]
         for path in [path for path in paths if [*map(type, path.steps)] == [str]]:
             self.lines = [line.replace(f"present({path.name}(", f"({path.name}m(") for line in self.lines]
-            self.variables[path.name + "m"] = _member(path, present)
+            self.variables[path.name + "m"] = path.decode.member_reader(path)
         self.variables["present"] = present
         return before, after
 

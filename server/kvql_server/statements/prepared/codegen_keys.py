@@ -131,6 +131,15 @@ class ByKeys:
             code.add("rows.append((k, e is not None))")
         return "rows", "len(rows)", 0
 
+    def list(self, command: pb.ListCommand) -> Ending:
+        from kvql_server.statements.count_and_show import COUNT
+
+        code = self._code
+        self._open(command.namespace, READ)
+        code.columns = COUNT
+        code.add(f"if io.digest: io.digest.add_range({self._storage}, {code.bind(EXISTENCE)})")
+        return f"[(io.count({self._storage}),)]", "1", 0
+
     def delete(self, command: pb.DeleteCommand) -> Ending:
         code, self._code.columns = self._code, KEY_VALUE
         with code.block():

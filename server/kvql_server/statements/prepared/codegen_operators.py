@@ -10,7 +10,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
 from functools import partial
-from operator import itemgetter
+from itertools import groupby
+from operator import attrgetter, itemgetter
 from typing import Any, Final
 
 from kvql.support.stepping import step
@@ -60,6 +61,8 @@ from kvql_server.statements.prepared.codegen import Code, need
 from kvql_server.transaction.fast_path_reads import Pairs, Reader, TooMany
 
 _SEARCHED_MAX: Final = 128
+_ENTRIES_PER_PAIR: Final = 32
+"""The number of index entries that can be skipped in the time that it takes to read a pair."""
 _AFTER_ALL: Final = ((AFTER_NULL, None),)
 _LINES_MAX, _ROUND_BYTES_MAX = 500, 16_384
 _COMPUTED_BYTES_MAX: Final = 16_384
@@ -92,6 +95,8 @@ class Loops:
         """For a scan before a LIMIT: the code for the number of rows that the query needs."""
         self._sorted: dict[Operator, str] = {}
         """For a scan that reads an index in order: a function that counts the rows that have reached the sort."""
+        self._walks: dict[indexed.Rows, str] = {}
+        """For a walk through an index that may leave out the rows before OFFSET: the variable with its counts."""
         self._searched: dict[Scan, str] = {}
         """The variable with the ``Lookup`` of each scan whose rows reach the client."""
         self._joined: dict[Operator, str] = {}
@@ -299,7 +304,9 @@ class Loops:
 
                 lookup = f"{code.bind(MixtureCheck().check)}(io, {storage}, {lookup})"
             walk = f"{lookup}, {scan.lookup.tied}, {scan.received.moves_nulls}, {scan.received.nulls_ahead}"
-            rest = f"{walk}, {self._sorted[scan]}, {wanted}, {code.bind(_Containers())}"
+            rest = (
+                f"{walk}, {self._sorted[scan]}, {wanted}, {code.bind(_Containers())}, {self._walks.get(scan.received)}"
+            )
             pairs = f"{code.bind(_in_order)}(io, {storage}, {path}, {rest})"
         elif scan.lookup is not None:
             is_declared = scan.lookup.declared.paths[0] in [(one.name,) for one in scan.table.record.fields]
@@ -487,6 +494,11 @@ class Loops:
         if end:
             self._wanted[stream[0]] = f"2 * {end} + 16" if any(isinstance(one, Filter) for one in stream) else end
         code.add(f"{rows} = []")
+        if limit.walk is not None:
+            walk = self._walks[limit.walk] = code.name("r")
+            code.add(f"{walk} = {code.bind(indexed.Rows)}()", f"{walk}.offset = {start}")
+            start = f"{start} - {walk}.passed"
+            end = end and f"{end} - {walk}.passed"
         with code.block("try:"):
             kept = self._kept(limit, slots)
             code.add(f"{rows}.append({_names(kept)})", *[f"if len({rows}) == {end}: raise Enough"] * bool(end))
@@ -513,6 +525,8 @@ class Loops:
         counted = code.name("r") if sort.unsettled else rows
         if isinstance(scan, Scan) and scan.received is sort.received:
             self._sorted[scan], self._wanted[scan] = f"{counted}.__len__", end
+        # A stable sort for each change of direction is much faster than comparing ``Descending`` objects.
+        passes = [list(keys) for _, keys in groupby(sort.keys, attrgetter("descending"))]
         watched = {check: code.name("r") for check in sort.checks}
         code.add(*[f"{values} = []" for values in (rows, *watched.values())])
         if sort.unsettled:
@@ -524,12 +538,14 @@ class Loops:
                 code.add(f"if {is_settled}: {counted}.append(None)")
             for check, values in watched.items():
                 code.add(f"{values}.append({check.slot.variable})")
-            code.add(f"{rows}.append(({self._order(sort.keys, reverse)}, {_names(kept)}))")
+            orders = [self._order(keys, keys[0].descending) for keys in passes]
+            code.add(f"{rows}.append({_tuple([*orders, _names(kept)])})")
         for check, values in watched.items():
             code.unless(f"{code.bind(check.is_wrong)}({values})")
         code.add(*[f"{rows}.reverse()"] * (reverse and sort.reverses_ties))
-        code.add(f"{rows}.sort(key={code.bind(itemgetter(0))}, reverse={reverse})")
-        code.add(f"{rows} = [row for _, row in {rows}[:{end}]]")
+        for at, keys in reversed([*enumerate(passes)]):
+            code.add(f"{rows}.sort(key={code.bind(itemgetter(at))}, reverse={keys[0].descending})")
+        code.add(f"{rows} = [row[-1] for row in {rows}[:{end}]]")
         return rows, kept
 
     def _aggregate(self, group: Aggregate) -> tuple[str, list[Slot]]:
@@ -707,9 +723,10 @@ def _in_order(
     count: Callable[[], int],
     wanted: int,
     containers: _Containers,
+    walk: indexed.Rows | None,
 ) -> Pairs:
     """Yield the pairs that ``indexed.read`` does, until the sort has ``wanted`` rows."""
-    need(path.keys is None and wanted <= io.left)
+    need(path.keys is None)
     if lookup.others:
         _check_others(io, storage, lookup)
     need(not lookup.loose or not containers.keys(io, storage, lookup))
@@ -717,14 +734,31 @@ def _in_order(
     rounds.nulls_ahead = nulls_ahead
     if moves_nulls:
         rounds.move_nulls(lookup.equal)
+    passed = 0
+    if walk is not None and walk.offset >= indexed.PASSED_MIN and path == FULL and io.shows_all(storage):
+        passed = walk.passed = _pass_offset(io, storage, rounds, walk.offset)
+    need(wanted - passed <= io.left)
     while True:
         found = io.find(storage, rounds.search)
+        need(not (passed and found.changed))  # a changed pair may be among those that were passed
         if found.keys or found.changed:  # the search for NULLs usually finds nothing
             for keys in rounds.keys(found):
                 yield from io.by_keys(storage, keys if path is FULL else list(filter(path.holds, keys)), io.look_up)
         if not rounds.advance(found.rest):
             return
         io.left -= 1
+
+
+def _pass_offset(io: Reader, storage: str, rounds: indexed.Rounds, offset: int) -> int:
+    """Start a walk after the entries that OFFSET drops, if that is possible. Return how many it leaves out."""
+    io.left -= offset // _ENTRIES_PER_PAIR
+    if io.left < 0:
+        raise TooMany
+    last = indexed.last_passed(io.find(storage, rounds.search._replace(limit=offset, needs_keys=False)))
+    if last is None:
+        return 0
+    rounds.start_after(last, offset)
+    return offset
 
 
 def _subtracted(keeps_matches: bool, counts: bool, rows: list[Any], others: list[Any]) -> list[Any]:

@@ -9,6 +9,7 @@ import time
 import pytest
 from kvql_server.catalog import index_forms
 from kvql_server.catalog.records import Field, Index, Namespace
+from kvql_server.engines.hashtable.lsm import file as lsm_file
 from kvql_server.sql.expressions import index_terms
 
 import kvql
@@ -95,11 +96,75 @@ def test_offset_does_not_compute_the_rows_that_it_drops():
         assert con.execute("SELECT id FROM t ORDER BY id LIMIT 2 OFFSET 2000").fetchall() == [(2002,), (2003,)]
 
 
+PAGE = "SELECT id FROM t ORDER BY id LIMIT ? OFFSET ?"
+
+
+def test_a_repeated_page_costs_the_same_at_any_offset():
+    with filled(900) as con:
+        for offset in range(20, 30):
+            con.execute(PAGE, [3, offset]).fetchall()
+        near = min(calls_of(lambda: con.execute(PAGE, [3, 20]).fetchall()) for _ in range(3))
+        far = min(calls_of(lambda: con.execute(PAGE, [3, 800]).fetchall()) for _ in range(3))
+    assert far < 2 * near
+
+
+@pytest.mark.parametrize("order", ["id", "id DESC", "n DESC, id", "n, id DESC", "n NULLS FIRST, id", "n DESC, id DESC"])
+def test_repeated_pages_agree_with_sqlite(order):
+    chance = random.Random(order)
+    peer = sqlite3.connect(":memory:", isolation_level=None)
+    rows = [(number, chance.choice([None, *range(9)])) for number in range(150)]
+    # SQLite takes NULL for the smallest value, and KVQL for the largest
+    peer_order = order.replace("n DESC", "n DESC NULLS FIRST").replace("n,", "n NULLS LAST,")
+    with kvql.connect(":memory:", autocommit=True) as con:
+        for side in (con, peer):
+            side.execute(TABLE)
+            side.execute("CREATE INDEX by_n ON t (n, id)")
+            side.executemany("INSERT INTO t VALUES (?, ?)", rows)
+        for step in range(60):
+            bounds = [chance.randint(1, 9), chance.choice([0, 15, 16, 60, 140, 149, 150, 400])]
+            expected = peer.execute(f"SELECT * FROM t ORDER BY {peer_order} LIMIT ? OFFSET ?", bounds).fetchall()
+            assert con.execute(f"SELECT * FROM t ORDER BY {order} LIMIT ? OFFSET ?", bounds).fetchall() == expected
+            change = "BEGIN" if step == 40 else f"DELETE FROM t WHERE id = {chance.randrange(1500)}"
+            con.execute(change)
+            peer.execute(change)
+
+
 def test_offset_does_not_count_expired_rows():
     with filled(100) as con:
+        for _ in range(5):
+            con.execute(PAGE, [1, 50]).fetchall()
         con.execute("UPDATE t SET key.ttl = 20ms WHERE id <= 10")
         time.sleep(0.03)
+        assert con.execute(PAGE, [1, 50]).fetchall() == [(61,)]
         assert con.execute("SELECT id FROM t ORDER BY id LIMIT 1 OFFSET 50").fetchall() == [(61,)]
+
+
+@pytest.mark.parametrize("count", [len, lambda store: store.count(prefix="a_")])
+def test_a_repeated_count_is_prepared_and_stays_right(count):
+    with kvql.open(":memory:") as store:
+        store.update({f"a_{number}": number for number in range(5)})
+        assert [count(store) for _ in range(8)] == [5] * 8
+        assert min(calls_of(lambda: count(store)) for _ in range(3)) < 400
+        store.set("a_short", 1, ttl=0.02)
+        time.sleep(0.03)
+        assert count(store) == 5
+        with store.transaction():
+            del store["a_0"]
+            assert count(store) == 4
+
+
+def test_neighbouring_rows_in_a_file_share_their_block(tmp_path, monkeypatch):
+    with kvql.connect(tmp_path / "s", autocommit=True) as con:
+        con.executescript(f"{TABLE}; INSERT INTO t SELECT n, n FROM generate_series(1, 12000) n")
+    decoded = []
+    block_in = lsm_file.block_in
+    monkeypatch.setattr(lsm_file, "block_in", lambda *given: decoded.append(1) or block_in(*given))
+    with kvql.connect(tmp_path / "s", autocommit=True) as con:
+        for start in range(0, 4000, 1000):
+            decoded.clear()
+            rows = con.execute("SELECT n FROM t WHERE id > ? ORDER BY id LIMIT 30", [start]).fetchall()
+            assert rows == [(start + number,) for number in range(1, 31)]
+            assert 0 < len(decoded) < 10
 
 
 @pytest.mark.parametrize("sql_type", sorted(index_forms.SIMPLE_TYPES))
@@ -128,4 +193,5 @@ def test_offset_counts_only_the_keys_that_the_user_may_read(server_of):
         admin.execute("CREATE USER pager PASSWORD 'a long password'")
         admin.execute("GRANT READ ON NAMESPACE paged WHERE KEY LIKE '1:%' TO pager")
     with server.connect("main", user="pager", password="a long password") as reader:
-        assert reader.execute("SELECT n FROM paged ORDER BY n LIMIT 2 OFFSET 50").fetchall() == [(101,), (103,)]
+        for _ in range(5):  # the later executions have a prepared function
+            assert reader.execute("SELECT n FROM paged ORDER BY n LIMIT 2 OFFSET 50").fetchall() == [(101,), (103,)]

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from kvql_server.engines.hashtable.table import Table
 
 _GAPS: Final = 64
-_BLOCK_ENTRIES: Final = 64
+_BLOCK_ENTRIES: Final = 192
 """The number of entries that can be loaded in the time of one search in a layer."""
 CACHE_BYTES = 4 << 20
 """The memory that the results of recent searches may use, for each index of an embedded store."""
@@ -82,7 +82,7 @@ class StoredEntries(SortedTexts):
         unsaved = self._table.unsaved
         if (start, end) in self._cache:
             stored = self._cache[start, end]
-            self.read += _BLOCK_ENTRIES  # a small index is still worth loading
+            self.read += _BLOCK_ENTRIES // 4  # a small index is still worth loading
             if unsaved:
                 stored = [entry for entry in stored if key_of(entry) not in unsaved]
         else:
