@@ -10,10 +10,11 @@ from typing import Any, Final
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files import formats
-from kvql.files.column_flow import ColumnFlow, Columns, FileColumn, Output, Relation, Stored, Use
+from kvql.files.column_flow import ColumnFlow, Columns, FileColumn, Output, Ranking, Relation, Stored, Use
 from kvql.files.description import Description
 from kvql.files.hints import add_option
 from kvql.files.host import Session
+from kvql.files.json_numbers import mixture_of
 from kvql.files.reading import DataFile
 from kvql.files.undecided import Undecided, refusal
 from kvql.language.names import quoted, short
@@ -24,6 +25,7 @@ _BOOLEAN_WORDS: Final = frozenset({"true", "false", "t", "f", "yes", "no", "y", 
 _UNTYPED: Final = ("", "any", "json", "jsonb")
 _NUMBERS: Final = ("integer", "decimal")
 _INFERRED: Final = (formats.CSV, formats.TSV, formats.XLSX)
+_OF_DOCUMENTS: Final = (formats.JSON, formats.JSONL, formats.YAML)
 _is_number: Final = re.compile(r"[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)").fullmatch
 Located = Callable[[Hashable, Error], Error]
 """Completes an error about a source with the file's name, and prints the options in its hint as part of the source."""
@@ -43,6 +45,7 @@ class ColumnChecks:
         self._files = files
         self._located = located
         self._fields = cache(lambda table: _fields_of(session, table))
+        self._mixture = cache(lambda column: mixture_of(files[column.source], (column.name, *column.path)))
 
     def refuse_undecided(self) -> None:
         """Raise an error if the statement depends on the meaning of an undecided column."""
@@ -127,14 +130,30 @@ class ColumnChecks:
 
     def with_casts(self, statement: Any) -> Any:
         """Return the statement with a cast around each column of strings that it clearly uses as another type: words
-        such as Yes and No as booleans, and zero-padded digits such as 07 as numbers. Raise 22P02 if a
-        cell doesn't fit that type."""
+        such as Yes and No as booleans, and zero-padded digits such as 07 or JSON strings such as "12.5" as numbers.
+        Raise 22P02 if a cell doesn't fit that type."""
         flow = self._flow
         for column, use in flow.quantities.items():
             self._refuse_text_as_number(column, use)
         types = {id(node): "boolean" for node, columns in flow.conditions if any(map(self._has_boolean_words, columns))}
         types |= {id(node): "numeric" for node, columns in flow.numbers if self._has_only_numbers(columns)}
+        types |= {id(ranking.operand): "numeric" for ranking in flow.rankings if self._needs_cast(ranking)}
         return _with_casts(statement, types) if types else statement
+
+    def _needs_cast(self, ranking: Ranking) -> bool:
+        """Return whether an operand has JSON strings that stand for numbers. Raise 22P02 if they may be text."""
+        needs_cast = False
+        for column in ranking.columns:
+            if not self._any(column, lambda file, _: file.format in _OF_DOCUMENTS):
+                continue
+            mixture = self._mixture(column)
+            if not mixture.has_numbers_as_strings or (mixture.is_sorted_correctly and not ranking.is_sum):
+                continue
+            if mixture.words or ranking.operand is None or not (mixture.numbers or ranking.is_sum):
+                undecided = Undecided(".".join(mixture.path), mixture.cause, mixture.hint)
+                raise self._located(column.source, refusal([undecided], ranking.use.value))
+            needs_cast = True
+        return needs_cast
 
     def _has_only_numbers(self, columns: Columns) -> bool:
         if len(columns) != 1:
@@ -185,7 +204,8 @@ def _fields_of(session: Session, table: ast.Name | None) -> dict[str, str]:
 
 def _with_casts(node: Any, types: Mapping[int, str]) -> Any:
     if id(node) in types:
-        return ast.TryCast(node, ast.TypeName(types[id(node)]), span=node.span)
+        inner = _with_casts(node, {key: kind for key, kind in types.items() if key != id(node)})
+        return ast.TryCast(inner, ast.TypeName(types[id(node)]), span=node.span)
     if type(node) is tuple:
         return tuple([_with_casts(part, types) for part in node])
     if isinstance(node, Node) and not isinstance(node, ast.File):

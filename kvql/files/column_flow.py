@@ -32,6 +32,7 @@ _CHOOSING: Final = frozenset({
     "any_value", "array_agg", "first_value", "greatest", "lag", "last_value", "lead", "least", "max", "min",
 })  # fmt: skip
 """The functions that depend on the meaning of their arguments, but also return some of them."""
+_EXTREMES: Final = ("greatest", "least", "max", "min")
 _TEXT_TYPES: Final = ("text", "varchar", "character varying", "string")
 
 
@@ -51,6 +52,8 @@ class Use(Enum):
 class FileColumn(NamedTuple):
     source: Hashable
     name: str
+    path: tuple[str, ...] = ()
+    """The names that lead to a field inside a JSON column."""
 
 
 Columns: TypeAlias = frozenset[FileColumn]
@@ -78,6 +81,16 @@ class Stored(NamedTuple):
     target: str | int | None = None
 
 
+class Ranking(NamedTuple):
+    """An operand that is sorted, or passed to a function such as ``max`` or ``sum``."""
+
+    operand: ast.Expression | None
+    """None if a cast can't be put around the operand, as in ``ORDER BY 2``."""
+    columns: Columns
+    use: Use
+    is_sum: bool = False
+
+
 Scope: TypeAlias = tuple[Sequence[Relation], ...]
 """The sources of a query, followed by those of the queries around it."""
 Resolver: TypeAlias = Callable[[ast.File | ast.Name | None], Relation | None]
@@ -101,6 +114,7 @@ class ColumnFlow:
         """The operands that are compared with a number, or added up."""
         self.quantities: dict[FileColumn, Use] = {}
         """The columns of those operands, unless they are only tested for equality, as a code may be."""
+        self.rankings: list[Ranking] = []
         self._statement(statement, ())
 
     def _use(self, columns: Iterable[FileColumn], use: Use) -> None:
@@ -167,19 +181,30 @@ class ColumnFlow:
             self._condition(condition, with_aliases)
         if query.distinct or query.group_all:
             self._use(_all(outputs), Use.SORT)
-        keys = [(key, with_aliases) for key in query.group_by]
-        keys += [(key, (result, *scope)) for key in (*query.distinct_on, *[one.expression for one in query.order_by])]
-        for key, own_scope in keys:
-            match key:
-                case ast.Literal(int(position)):
-                    is_aligned = all(output.name is not None for output in outputs[:position])
-                    self._use(_all(outputs[position - 1 : position] if is_aligned else outputs), Use.SORT)
-                case ast.Column((word,)) if word.upper() == "ALL":
-                    self._use(_all(outputs), Use.SORT)
-                case _:
-                    self._use(self._value(key, own_scope), Use.SORT)
+        for key in query.group_by:
+            self._use(self._key(key, outputs, with_aliases), Use.SORT)
+        for key in query.distinct_on:
+            self._use(self._key(key, outputs, (result, *scope)), Use.SORT)
+        for order in query.order_by:
+            key = order.expression
+            columns = self._key(key, outputs, (result, *scope))
+            self._use(columns, Use.SORT)
+            # Inside a cast, a name means the source's column even if the result has a column with that name.
+            is_shadowed = isinstance(key, ast.Column) and self._value(key, scope) not in (columns, frozenset())
+            is_fixed = is_shadowed or query.distinct or bool(query.distinct_on)
+            self._rank(None if is_fixed else key, columns, Use.SORT)
         self._operands((query.windows, query.limit, query.offset), scope, Use.SORT)
         return outputs
+
+    def _key(self, key: ast.Expression, outputs: Sequence[Output], scope: Scope) -> Columns:
+        """Return the columns that an item of GROUP BY, DISTINCT ON or ORDER BY refers to."""
+        match key:
+            case ast.Literal(int(position)):
+                is_aligned = all(output.name is not None for output in outputs[:position])
+                return _all(outputs[position - 1 : position] if is_aligned else outputs)
+            case ast.Column((word,)) if word.upper() == "ALL":
+                return _all(outputs)
+        return self._value(key, scope)
 
     def _items(self, items: Sequence[ast.Item], scope: Scope) -> list[Output]:
         outputs: list[Output] = []
@@ -259,13 +284,22 @@ class ColumnFlow:
             self._use(columns, Use.COMPARE)
             self.conditions.append((node, columns))
 
-    def _number(self, node: ast.Expression, scope: Scope, use: Use, *, is_equality: bool = False) -> None:
+    def _number(self, node: ast.Expression, scope: Scope, use: Use, *, is_equality: bool = False) -> Columns:
         columns = self._value(node, scope)
         self._use(columns, use)
         if isinstance(node, ast.Column):
             self.numbers.append((node, columns))
             if not is_equality:
                 self.quantities |= dict.fromkeys(columns, use)
+        return columns
+
+    def _rank(self, node: ast.Expression | None, columns: Columns, use: Use, *, is_sum: bool = False) -> None:
+        name = _name_of(node)
+        if name == VALUE and any((column.name, *column.path)[-1].lower() != VALUE for column in columns):
+            return  # the operand is a whole row
+        is_extreme = isinstance(node, ast.Call) and node.name in _EXTREMES
+        can_cast = is_extreme or name not in (None, "all")
+        self.rankings.append(Ranking(node if can_cast else None, columns, use, is_sum))
 
     def _operands(self, node: Any, scope: Scope, use: Use) -> None:
         """Note the same use for all expressions in a tuple, or in the fields of a node."""
@@ -280,9 +314,9 @@ class ColumnFlow:
         """Note the uses inside an expression, and return the columns whose cells it passes on unchanged."""
         match node:
             case ast.Column(parts):
-                return _named([exact(part).lower() for part in parts], scope)
+                return _named([exact(part) for part in parts], scope)
             case ast.Index(ast.Column((word,)), ast.Literal(str(name))) if word.lower() == VALUE:
-                return _named([VALUE, name.lower()], scope)
+                return _named([VALUE, name], scope)
             case ast.Star():
                 return _all(_expanded(node, scope)) if node.qualifier else frozenset()
             case ast.Select():
@@ -299,7 +333,10 @@ class ColumnFlow:
                 return self._values(arguments, scope)
             case ast.Call(name, arguments) if name in _CHOOSING:
                 self._operation(node, scope)
-                return self._values(arguments, scope)
+                operands = [self._value(argument, scope) for argument in arguments]
+                for argument, columns in zip(arguments, operands, strict=True) if name in _EXTREMES else ():
+                    self._rank(argument, columns, Use.COMPUTE)
+                return frozenset().union(*operands)
             case ast.Call("nullif", (operand, ast.Literal(str()))):
                 return self._value(operand, scope)
             case ast.Case(operand, whens, otherwise):
@@ -351,10 +388,15 @@ class ColumnFlow:
                 self._operands((node.order_by, node.over), scope, Use.SORT)
                 use = Use.NULL_TEST if name == "count" and not node.distinct else Use.COMPUTE
                 if name in ("sum", "avg") and len(node.arguments) == 1:
-                    self._number(node.arguments[0], scope, use)
+                    columns = self._number(node.arguments[0], scope, use)
+                    self._rank(node.arguments[0], columns, use, is_sum=True)
                 else:
                     self._operands(node.arguments, scope, Use.TEXT if name in _OF_STRINGS else use)
-            case ast.Order() | ast.Window():
+            case ast.Order():
+                columns = self._value(node.expression, scope)
+                self._use(columns, Use.SORT)
+                self._rank(node.expression, columns, Use.SORT)
+            case ast.Window():
                 self._operands(node, scope, Use.SORT)
             case _:
                 self._operands(node, scope, Use.COMPARE if isinstance(node, ast.Between) else Use.COMPUTE)
@@ -392,16 +434,23 @@ def _expanded(star: ast.Star, scope: Scope) -> list[Output]:
     return [output for one in relations for output in one.outputs if output.name not in excluded] or [Output(None)]
 
 
-def _named(path: Sequence[str], scope: Scope) -> Columns:
-    """Return the files' columns that a name in lower case refers to. The innermost query that has the name decides."""
+def _named(parts: Sequence[str], scope: Scope) -> Columns:
+    """Return the files' columns that a name refers to. The innermost query that has the name decides."""
+    path = [part.lower() for part in parts]
     for relations in scope:
         qualified = [relation for relation in relations if relation.alias == path[0]]
         is_qualified = bool(qualified) and len(path) > 1
         found: list[Output] = []
         for relation in qualified if is_qualified else relations:
-            rest = path[is_qualified:]
-            rest = rest[relation.has_pairs and rest[0] == VALUE :]
-            found += [output for output in relation.outputs if not rest or output.name == rest[0]]
+            start = int(is_qualified)
+            start += relation.has_pairs and path[start] == VALUE
+            outputs = [output for output in relation.outputs if start == len(path) or output.name == path[start]]
+            found += [_inside(output, parts[start + 1 :]) for output in outputs]
         if found or qualified:
             return _all(found if found or is_qualified else qualified[0].outputs)
     return frozenset()
+
+
+def _inside(output: Output, path: Sequence[str]) -> Output:
+    """Return the field at a path inside a column."""
+    return Output(output.name, frozenset(one._replace(path=(*one.path, *path)) for one in output.columns))

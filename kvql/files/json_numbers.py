@@ -1,0 +1,122 @@
+"""Find out whether a field of JSON rows mixes numbers with strings.
+
+Every string sorts after every number, so the maximum of ``9, 120, "n/a", "12.5"`` would be ``"n/a"``. The reader keeps
+these values as they are, because they must be stored unchanged. A query that sorts or adds them up casts them to
+numbers if that is their only reasonable meaning, and is refused otherwise.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+import msgspec
+
+from kvql.files.pages import ABSENT
+from kvql.files.reading import DataFile
+from kvql.language.names import sql_path
+from kvql.values.texts import GAP_MARKERS, NULL_MARKERS, shorten
+
+_MARKERS: Final = NULL_MARKERS | GAP_MARKERS | {""}
+_NUMBER_STARTS: Final = b"-0123456789"
+_is_numeral: Final = re.compile(r"-?(?:0|[1-9][0-9]{0,30})(?:\.[0-9]{1,30})?(?:[eE][-+]?[0-9]{1,2})?").fullmatch
+_is_name_of_code: Final = re.compile(r"(?i:(?<![a-z])(?:key|id|code|zip|version))$|[a-z](?:Id|ID|Code)$").search
+_SURELY_TEXT: Final = 200
+"""A field is not examined any further if it has this many words, and they are most of its values."""
+_decode_object: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+@dataclass(slots=True)
+class Mixture:
+    """The values of one field. A *numeral* is a string such as ``"12.5"``, and a *marker* one such as ``"n/a"``."""
+
+    path: Sequence[str]
+    numbers: int = 0
+    numerals: int = 0
+    words: int = 0
+    """The number of other strings."""
+    word: str = ""
+    """The first of these words, as a message shows it."""
+    has_codes: bool = False
+    """Whether a word has a digit, as ``"007"`` and ``"16a"`` do."""
+    string: str = ""
+    """The first numeral or marker, as a message shows it."""
+    sorts_as_text: bool = True
+    """Whether all numerals have the same number of digits before the point, and there are no markers."""
+    _digits: int = 0
+
+    @property
+    def is_text(self) -> bool:
+        return self.words > self.numbers + self.numerals
+
+    @property
+    def has_numbers_as_strings(self) -> bool:
+        """Whether the field is mostly numbers or numerals, and has at least one string."""
+        return bool(self.string or self.word) and self.numbers + self.numerals > 0 and not self.is_text
+
+    @property
+    def is_sorted_correctly(self) -> bool:
+        """Whether the field only has strings, and either they are codes or their order is also the numeric one."""
+        are_codes = self.has_codes or _is_name_of_code(self.path[-1]) is not None
+        return not self.numbers and (are_codes or (self.sorts_as_text and not self.words))
+
+    @property
+    def cause(self) -> str:
+        if self.word:
+            return f"{self.word} is not a number"
+        if self.numbers:
+            return f"it has both numbers and strings such as {self.string}"
+        return f"its numbers are written as strings, such as {self.string}"
+
+    @property
+    def hint(self) -> str:
+        name = sql_path(list(self.path))
+        as_numbers = f"to read the values as numbers, with NULL for any others, use TRY_CAST({name} AS numeric)"
+        return f"{as_numbers}; to read them as strings, use {name}::text"
+
+    def add(self, fragments: Sequence[bytes]) -> None:
+        """Count some values, which are given as JSON texts."""
+        starts = bytes([fragment[0] for fragment in fragments])
+        self.numbers += len(starts) - len(starts.translate(None, _NUMBER_STARTS))
+        for fragment in fragments if b'"' in starts else ():
+            if fragment[:1] == b'"':
+                self._add_string(msgspec.json.decode(fragment).strip())
+            if self.words > _SURELY_TEXT and self.is_text:
+                break
+
+    def _add_string(self, string: str) -> None:
+        if _is_numeral(string):
+            self.numerals += 1
+            digits = len(string.partition(".")[0])
+            self._digits = self._digits or digits
+            self.sorts_as_text &= digits == self._digits and string.replace(".", "").isdecimal()
+        elif string in _MARKERS:
+            self.sorts_as_text = False
+        else:
+            self.words += 1
+            self.has_codes |= any(map(str.isdecimal, string))
+            self.word = self.word or shorten(string)
+            return
+        self.string = self.string or shorten(string)
+
+
+def mixture_of(files: Sequence[DataFile], path: Sequence[str]) -> Mixture:
+    """Examine a column, or a field inside it, in all the files of a source."""
+    mixture = Mixture(path)
+    for fragments in _fragments(files, path):
+        mixture.add(fragments)
+        if mixture.words > _SURELY_TEXT and mixture.is_text:
+            break
+    return mixture
+
+
+def _fragments(files: Sequence[DataFile], path: Sequence[str]) -> Iterator[list[bytes]]:
+    column, *inner = path
+    for file in files:
+        for piece in file.pieces if column in file.names else ():
+            fragments: list[Any] = list(map(bytes, file.page(piece.part).fragments(column)))
+            for name in inner:
+                fragments = [bytes(_decode_object(one).get(name, ABSENT)) for one in fragments if one[:1] == b"{"]
+            yield fragments
