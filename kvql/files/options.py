@@ -83,6 +83,8 @@ class Options:
     """The lower-case names of the columns that a query needs as strings, even if they contain numbers."""
     is_for_query: bool = False
     """Whether the request names the columns that are times, so that their cells need not be converted."""
+    is_secret: bool = False
+    """Whether IMPORT writes to a secret namespace. It is not an option of the language."""
     date_columns: frozenset[str] = frozenset()
     """The lower-case names of the columns whose type is ``date``. They keep the day of a time with an offset."""
     placement: Placement | None = None

@@ -44,6 +44,8 @@ class Scanner:
         self._at = 0
         self._line, self._counted = 1, 0
         """A line, and the place in ``_text`` up to which line ends are counted."""
+        self._indent = 0
+        """The number of characters between the start of a line and the start of ``_text``."""
 
     @property
     def line(self) -> int:
@@ -52,10 +54,17 @@ class Scanner:
         self._counted = self._at
         return self._line
 
+    @property
+    def _column(self) -> int:
+        """The number of characters before the next one on its line."""
+        end = max(self._text.rfind("\n", 0, self._at), self._text.rfind("\r", 0, self._at))
+        return self._indent + self._at if end < 0 else self._at - end - 1
+
     def _more(self) -> bool:
         """Read as much again as is left. Return false at the end of the file."""
         held = self._text[self._at - 1 : self._at] == "\r" and self._at > self._counted  # LF may follow
         self._at -= held
+        self._indent = self._column
         self._line, parts = self.line, [self._text[self._at :]]
         size = 0
         while size <= len(parts[0]) and (chunk := next(self._chunks, None)):
@@ -79,10 +88,9 @@ class Scanner:
         self._at += 1
 
     def mistake(self, why: str) -> Error:
-        rest = self._text[self._at : self._at + 20].splitlines()
-        found = f"at {quote(rest[0])}" if rest else "at the end of the file"
-        cause = f"{why} {found}"
-        return errors.error(errors.SYNTAX, f"invalid JSON on line {self.line}: {cause}").about(cause=cause)
+        """Return an error about the next character. It doesn't quote the text, which may be a secret."""
+        place = f"at column {self._column + 1}" if self._at < len(self._text) else "at the end of the file"
+        return errors.error(errors.SYNTAX, f"invalid JSON on line {self.line}: {why} {place}")
 
     def value(self) -> str:
         """Return the text of the next value. Raise 54001 if it is too long for a row."""

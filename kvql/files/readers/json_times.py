@@ -88,6 +88,8 @@ class MemberTimes:
         is_alone = len(self._surveys) == 1 and not self._options.of_columns
         for name, survey in self._surveys.items():
             times = self._as_given(name) if name in self._examples else survey.decide(name, is_alone=is_alone)
+            if self._options.is_secret:
+                times = _without_values(times, name)
             if times.cause:
                 findings.undecided[name] = Undecided(name, times.cause, times.hint, is_spelling=True, may_store=True)
             if name.lower() in self._options.date_columns and times.form is not None:
@@ -134,6 +136,15 @@ class MemberTimes:
             own = [row for row in rows if name in row]
             for row, member in zip(own, self.converted(name, [row[name] for row in own]), strict=True):
                 row[name] = member
+
+
+def _without_values(times: Times, name: str) -> Times:
+    """Return a decision with a notice that doesn't quote any of the dates."""
+    if not times.notice:
+        return times
+    outcome = "are kept as text, and do not sort chronologically" if times.is_doubtful else "are converted to ISO 8601"
+    notice = f"the dates or times in column {short(name)} {outcome}"
+    return times._replace(notice=notice, cause=times.cause and "its dates are ambiguous")
 
 
 def _text(member: Any) -> str:

@@ -7,7 +7,7 @@ from typing import Any
 
 from kvql import ast
 from kvql.client import Client, connect
-from kvql.errors import KEY_EXISTS, SYNTAX, Error
+from kvql.errors import KEY_EXISTS, Error
 from kvql.files import formats
 from kvql.files.definitions import creation
 from kvql.files.definitions.model import Definition
@@ -36,8 +36,7 @@ def load(path: str, memory: Client, target: Client | None, output: Output) -> No
         memory.namespace = target.namespace
     # with the target's columns, the rows get the keys, types and defaults that they will have there
     room = _options(keys="text", max_value_bytes=LARGE_VALUE_BYTES_MAX)
-    is_secret = SECRET in table.options
-    if is_secret:  # otherwise errors would quote the values that don't fit their columns
+    if SECRET in table.options:  # otherwise errors would quote the values that don't fit their columns
         room += _options(secret=True)
     creation.create(memory, table, room, checks=False)
     try:
@@ -48,8 +47,6 @@ def load(path: str, memory: Client, target: Client | None, output: Output) -> No
         ):
             report = import_keyed(host, _statement(path, source))
     except Error as e:
-        if is_secret and e.sqlstate == SYNTAX and (cause := e.facts.get("cause")):  # it quotes the file
-            e.message = phrases.without_cause(e.message, cause)
         e.message = phrases.with_path(e.message, path)
         if e.sqlstate == KEY_EXISTS:  # the hint of IMPORT names ON CONFLICT
             e.hint = "remove one of the duplicates from the file"

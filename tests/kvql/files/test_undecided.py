@@ -329,3 +329,69 @@ def test_short_rows_that_may_lack_another_column_need_the_option(run, text):
 def test_an_unquoted_string_is_not_taken_for_a_later_header(run):
     error = refusal(run, "FROM 'a.csv' WHERE city = Ulm", a_csv="city,n\nUlm,1\nBonn,2\nKiel,5\n")
     assert "skip" not in (error.hint or "")
+
+
+def json_rows(*values):
+    return "".join(f'{{"n": {n}, "price": {value}, "in": {{"Cost": {value}}}}}\n' for n, value in enumerate(values))
+
+
+@pytest.mark.parametrize("stray", ['"n/a"', '""', '"-"'])
+@pytest.mark.parametrize("column", ["price", 'a."in".Cost'])
+def test_markers_and_numerals_among_json_numbers_are_read_as_numbers(run, stray, column):
+    rows = json_rows(9, stray, 120, '"12.5"')
+    query = f"SELECT max({column}), min({column}), sum({column}) FROM 'a.jsonl'"
+    assert run(query, a_jsonl=rows) == [(120, 9, Decimal("141.5"))]
+    expected = [(2,), (3,), (0,), (1,)]
+    assert run(f"SELECT n FROM 'a.jsonl' ORDER BY {column} DESC NULLS LAST") == expected
+    assert run(f"SELECT n FROM (SELECT n, {column} AS p FROM 'a.jsonl') ORDER BY p DESC NULLS LAST") == expected
+    assert run(f"SELECT n FROM 'a.jsonl' GROUP BY n ORDER BY max({column}) DESC NULLS LAST") == expected
+    assert run(f"SELECT rank() OVER (ORDER BY {column}) FROM 'a.jsonl' ORDER BY n") == [(1,), (4,), (3,), (2,)]
+    grouped = run(f"SELECT {column} AS p FROM 'a.jsonl' GROUP BY p ORDER BY p LIMIT 3")
+    assert grouped == [(9,), ("12.5",), (120,)]
+
+
+def test_strings_among_json_numbers_are_stored_unchanged(run):
+    rows = json_rows(9, '"n/a"', '"12.5"')
+    stored = run("CREATE TABLE t AS FROM 'a.jsonl' ORDER BY price", "SELECT price FROM t ORDER BY n", a_jsonl=rows)
+    assert stored == [(9,), ("n/a",), ("12.5",)]
+
+
+@pytest.mark.parametrize(
+    ("values", "query", "cause"),
+    [
+        ((9, 120, '"closed"'), "SELECT max(price) FROM 'a.jsonl'", "'closed' is not a number"),
+        ((9, 120, '"n/a"'), "SELECT price FROM 'a.jsonl' ORDER BY 1", "strings such as 'n/a'"),
+        ((9, 120, '"n/a"'), "SELECT DISTINCT price FROM 'a.jsonl' ORDER BY price", "strings such as 'n/a'"),
+        ((9, 120, '"n/a"'), "SELECT price AS n FROM 'a.jsonl' ORDER BY n", "strings such as 'n/a'"),
+        (('"9"', '"120"'), "FROM 'a.jsonl' ORDER BY price", "written as strings, such as '9'"),
+    ],
+)
+def test_json_strings_that_may_be_text_or_numbers_are_undecided(run, values, query, cause):
+    error = refusal(run, query, a_jsonl=json_rows(*values))
+    assert error.reason == "undecided_column" and cause in error.message
+    cast = re.search(r"TRY_CAST\(.*?\)", error.hint)[0]
+    assert run(f"SELECT max({cast}) FROM 'a.jsonl'") == [(120,)]
+
+
+def test_json_strings_that_have_one_meaning_need_no_cast(run):
+    assert run("SELECT sum(price) FROM 'a.jsonl'", a_jsonl=json_rows('"9"', '"120"', '""')) == [(129,)]
+    assert run("SELECT max(price) FROM 'a.jsonl'", a_jsonl=json_rows('"1999"', '"2005"')) == [("2005",)]
+    assert run("SELECT max(price) FROM 'a.jsonl'", a_jsonl=json_rows('"Up"', '"Heat"', 1917)) == [("Up",)]
+    assert run("SELECT max(id) FROM 'a.jsonl'", a_jsonl='{"id": "9"}\n{"id": "10"}\n') == [("9",)]
+
+
+def test_invalid_json_is_located_but_not_quoted(run):
+    long = '[{"a": "' + "x" * 600_000 + '"},'
+    for start, place in [('[\n {"a": 1},', "line 2"), (long, "line 1")]:
+        error = refusal(run, "IMPORT FROM 'a.json' INTO t", a_json=start + '{"a": hunter2}]')
+        column = len(start.splitlines()[-1]) + 7
+        assert error.message.endswith(f"invalid JSON on {place}: expected value at column {column}")
+
+
+@pytest.mark.parametrize("options", ["", "WITH (date_format = 'auto')", "WITH (date_format = 'DD/MM/YYYY')"])
+@pytest.mark.parametrize("days", [("01/02/1987", "03/04/1987"), ("21/02/1987", "1987?", "22/02/1987", "23/02/1987")])
+def test_date_notices_do_not_quote_the_json_values_of_a_secret_namespace(load, options, days):
+    (load.folder / "a.jsonl").write_text("".join(f'{{"day": "{day}"}}\n' for day in days))
+    load.con.execute("CREATE NAMESPACE vault WITH (secret = true)")
+    cursor = load.con.execute(f"IMPORT FROM 'a.jsonl' INTO vault {options}")
+    assert not any("1987" in f"{notice.message} {notice.hint}" for notice in cursor.notices)
