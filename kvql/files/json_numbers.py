@@ -37,6 +37,8 @@ class Mixture:
     numerals: int = 0
     words: int = 0
     """The number of other strings."""
+    others: int = 0
+    """The number of booleans, arrays and objects."""
     word: str = ""
     """The first of these words, as a message shows it."""
     has_codes: bool = False
@@ -53,8 +55,12 @@ class Mixture:
 
     @property
     def has_numbers_as_strings(self) -> bool:
-        """Whether the field is mostly numbers or numerals, and has at least one string."""
-        return bool(self.string or self.word) and self.numbers + self.numerals > 0 and not self.is_text
+        """Whether the field is mostly numbers or numerals, and has at least one string.
+
+        A field that also has booleans, arrays or objects isn't meant to have one type, and keeps the order of JSON.
+        """
+        is_numeric = self.numbers + self.numerals >= max(1, self.words) and not self.others
+        return is_numeric and bool(self.string or self.word)
 
     @property
     def is_sorted_correctly(self) -> bool:
@@ -80,6 +86,7 @@ class Mixture:
         """Count some values, which are given as JSON texts."""
         starts = bytes([fragment[0] for fragment in fragments])
         self.numbers += len(starts) - len(starts.translate(None, _NUMBER_STARTS))
+        self.others += len(starts) - len(starts.translate(None, b"tf[{"))
         for fragment in fragments if b'"' in starts else ():
             if fragment[:1] == b'"':
                 self._add_string(msgspec.json.decode(fragment).strip())

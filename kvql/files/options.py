@@ -81,6 +81,8 @@ class Options:
     """For each column that has its own values for the options in ``_PER_COLUMN``: these options."""
     as_strings: frozenset[str] = frozenset()
     """The lower-case names of the columns that a query needs as strings, even if they contain numbers."""
+    used_names: frozenset[str] = frozenset()
+    """The lower-case names that a query uses for columns."""
     is_for_query: bool = False
     """Whether the request names the columns that are times, so that their cells need not be converted."""
     is_secret: bool = False

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Container, Hashable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvql import ast, errors
@@ -19,12 +20,13 @@ from kvql.files import formats
 from kvql.files.column_checks import ColumnChecks, relation_of
 from kvql.files.column_flow import ColumnFlow, Relation
 from kvql.files.column_types import declare_numbers, typed_source
+from kvql.files.further_options import with_further_options
 from kvql.files.habits import habit_notices
-from kvql.files.hints import add_option, clauses_in, join_hints
+from kvql.files.hints import Clause, add_option, clauses_in, join_hints
 from kvql.files.host import STANDARD_INPUT, Host
 from kvql.files.options import AUTOMATIC
 from kvql.files.reading import Active, DataFile
-from kvql.files.source_hints import in_source
+from kvql.files.source_hints import in_source, with_options
 from kvql.files.undecided import Undecided
 from kvql.files.used_columns import column_paths, readable_columns, string_columns, used_columns
 from kvql.language.names import VALUE, listed, quoted, short, sql_path
@@ -84,7 +86,12 @@ class _Opened:
 class Files:
     """The open files of one statement. Run ``statement``, show ``notices``, and call ``close`` after the last row."""
 
-    def __init__(self, host: Host, statement: ast.Statement, parameters: Given, *, is_local: bool) -> None:
+    def __init__(
+        self, host: Host, statement: ast.Statement, parameters: Given, *, is_local: bool, is_trial: bool = False
+    ) -> None:
+        """With ``is_trial``, errors are raised as the readers have made them, for ``_next_error``."""
+        self._is_trial = is_trial
+        self._parameters = parameters
         self._closing = ExitStack()
         self._host, self._given, self._whole = replace(host), Parameters.of(parameters), statement
         self._inputs: dict[ast.File, _Opened] = {}
@@ -201,7 +208,7 @@ class Files:
             return type(self._given.get(node) if isinstance(node, ast.Param) else getattr(node, "value", None)) is bool
 
         def located(source: Any, error: Error) -> Error:
-            return _located(error, self._inputs[source].name, self._inputs[source].source)
+            return self._located(error, self._inputs[source].name, self._inputs[source].source)
 
         files = {source: list(opened.files.values()) for source, opened in self._inputs.items()}
         if any(isinstance(node, ast.RowWrite | ast.CreateNamespace | ast.Export) for node in found(statement, Node)):
@@ -235,6 +242,7 @@ class Files:
         files, active = dict[str, DataFile](), Active()
         source = changed(node, alias=written.alias, columns=written.columns)
         as_strings = string_columns(self._whole, _stem(name))
+        used = frozenset([path[-1] for path in column_paths(self._whole) if path])
         paths = matches(self._host, node.path, name)
         counts: dict[Any, Any] = {}
         path = name
@@ -242,7 +250,7 @@ class Files:
             for path in paths:
                 shared = _shared(path, counts) if len(paths) > 1 else None
                 operand = ast.Literal(path, span=node.path.span)
-                file = DataFile(self._host, operand, node.format, node.options, False, active, as_strings, shared)
+                file = DataFile(self._host, operand, node.format, node.options, False, active, as_strings, shared, used)
                 files[path] = self._closing.enter_context(file)
                 if path != name:
                     file.rest()
@@ -251,7 +259,7 @@ class Files:
                 files[path].rest()
         except Error as e:
             e.hint = e.hint or (unquoted(node) if e.sqlstate == errors.NO_SUCH_FILE else None)
-            raise _located(e, path, source) from None
+            raise self._located(e, path, source) from None
         _mark_conflicts(files)
         names = list(dict.fromkeys([column for file in files.values() for column in file.names])) or ["column1"]
         pieces: list[Piece] = [piece for file in files.values() for piece in file.pieces]
@@ -284,11 +292,27 @@ class Files:
             opened.used = set(names)
         return opened
 
+    def _located(self, error: Error, path: str, source: ast.File) -> Error:
+        """Complete an error about a file, and print the options in its hint as part of the source."""
+        if self._is_trial:
+            return error
+        if self._is_one and path != STANDARD_INPUT:
+            error.hint = with_further_options(error.hint, partial(self._next_error, path, source))
+        error.message = error.message if path == STANDARD_INPUT else phrases.with_path(error.message, path)
+        error.hint = in_source(error.hint, source)
+        return error.at(source.path.span)
 
-def _located(error: Error, path: str, source: ast.File) -> Error:
-    error.message = error.message if path == STANDARD_INPUT else phrases.with_path(error.message, path)
-    error.hint = in_source(error.hint, source)
-    return error.at(source.path.span)
+    def _next_error(self, path: str, source: ast.File, clause: Clause) -> Error | None:
+        """Open the file again with further options, and return the error that the statement would get then."""
+        if not os.path.isfile(self._host.path(ast.Literal(path))):  # a pipe can only be read once
+            return None
+        options = with_options(source, clause).options
+        statement = replaced(self._whole, ast.File, lambda node: changed(node, options=options))
+        try:
+            Files(self._host, statement, self._parameters, is_local=True, is_trial=True).close()
+        except Error as e:
+            return e
+        return None
 
 
 def _shared(path: str, counts: dict[Any, Any]) -> SharedCounts:

@@ -119,6 +119,7 @@ class DataFile:
         active: Active | None = None,
         as_strings: frozenset[str] = frozenset(),
         shared: SharedCounts | None = None,
+        used_names: frozenset[str] = frozenset(),
     ) -> None:
         """Read the file once. ``as_pairs`` says that queries will see the rows as the pairs that IMPORT would write.
 
@@ -142,7 +143,7 @@ class DataFile:
         with ExitStack() as ending:
             statement = ast.Import(path=path, format=format, options=tuple(options))
             self._source, self.format, chosen = ending.enter_context(_opened(host, statement))
-            self.options = chosen = replace(chosen, is_for_query=True, as_strings=as_strings)
+            self.options = chosen = replace(chosen, is_for_query=True, as_strings=as_strings, used_names=used_names)
             self.hive_partitioning = chosen.hive_partitioning
             self.shows_name = chosen.filename
             self._reject = self._rejected.add if chosen.ignore_errors else fail

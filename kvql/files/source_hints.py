@@ -14,6 +14,7 @@ from kvql.files import options
 from kvql.files.hints import Clause, FileHint
 from kvql.files.option_aliases import canonical
 from kvql.node import changed
+from kvql.values import Json
 
 
 def in_source(hint: str | None, source: ast.File | ast.Import, *, prefix: str = "") -> str | None:
@@ -34,13 +35,19 @@ def _printed(clause: Clause, source: ast.File | ast.Import, prefix: str) -> str:
         prefix = prefix if isinstance(source, ast.Import) else ""
         source = changed(_as_import(source), key=ast.Column((Verbatim(clause.value),)))
     else:
-        for option in clause.options:
-            source = _with_option(source, option)
+        source = with_options(source, clause, is_printed=True)
     verb = "write " if clause.has_verb else ""
     return verb + prefix + (queries.source(source) if isinstance(source, ast.File) else unparse(source))
 
 
-def _with_option(source: ast.File | ast.Import, clause: Clause) -> ast.File | ast.Import:
+def with_options(source: ast.File | ast.Import, clause: Clause, *, is_printed: bool = False) -> ast.File | ast.Import:
+    """Return a source with the options of a WITH clause. With ``is_printed``, it is only fit for the printer."""
+    for option in clause.options:
+        source = _with_option(source, option, is_printed)
+    return source
+
+
+def _with_option(source: ast.File | ast.Import, clause: Clause, is_printed: bool) -> ast.File | ast.Import:
     from kvql.files.copying import with_object
     from kvql.printer.words import Verbatim
 
@@ -52,7 +59,8 @@ def _with_option(source: ast.File | ast.Import, clause: Clause) -> ast.File | as
         clause = clause._replace(value=options.by_column(with_object(earlier)) | clause.value)
     if isinstance(source, ast.Import) and source.is_copy and isinstance(clause.value, dict):
         clause = clause._replace(value=clause.value_text)
-    added = ast.Option(ast.Name(clause.option), ast.Literal(Verbatim(clause.value_text)))
+    value = Json.dump(clause.value) if isinstance(clause.value, dict | list) else clause.value
+    added = ast.Option(ast.Name(clause.option), ast.Literal(Verbatim(clause.value_text) if is_printed else value))
     extended: ast.File | ast.Import = changed(source, options=(*given.values(), added))
     return extended
 

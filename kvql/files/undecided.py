@@ -7,12 +7,15 @@ It is read as text, so a query can print or ignore it. Any use that depends on i
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error, Reason
 from kvql.files.hints import also_with, clauses_in
 from kvql.language.names import listed, short
+
+ODD_CELLS_MAX: Final = 24
+"""A hint lists up to this many different cells that don't fit their column."""
 
 
 class Undecided(NamedTuple):

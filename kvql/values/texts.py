@@ -15,11 +15,21 @@ NULL_MARKERS: Final = frozenset(
 )
 """The cells of a file that mean NULL in a column of numbers, booleans or dates."""
 GAP_MARKERS: Final = frozenset({
-    "-", "–", "—", "--", "---", "'-", "?", ".", "..", "...", "…", ":", "**",
+    "-", "–", "—", "--", "---", "'-", "?", ".", "..", "...", "…", ":", "/", "**", "***", "****", "*****",
     "na", "Na", "N/a", "n.a.", "N.A.", "n.a", "(NA)", "<NA>", "NAN", "NaT", "n.d.", "n/d", "N/D", "k.A.",
+    "(X)", "[x]", "[z]", "[c]",
+    *[
+        spelling
+        for phrase in ("not available", "not applicable", "not reported", "not stated", "no data", "missing")
+        for spelling in (phrase, phrase.capitalize(), phrase.title(), phrase.upper())
+    ],
 })  # fmt: skip
 """These mean NULL in the same columns, unless KVQL has written the file. SAS and Stata write a dot, the World Bank two
-dots, and Eurostat a colon."""
+dots, Eurostat a colon, the US Census Bureau (X), and the UK's statistics a letter in brackets."""
+_PLACEHOLDER: Final = lazy_pattern(
+    r"(?i)[\W_]{1,8}|#[A-Z/0-9]+[!?]?|[-+]?inf(?:inity)?|n[./ ]?[ad]\.?|x+|tb[acd]|nil|none|null|nan"
+    r"|unknown|missing|pending|suppressed|withheld|not (?:available|applicable|known|reported)|no data"
+)
 
 _SUM: Final = lazy_pattern(r"(?i)(?:value)?\s*([-+*/%])=?\s*(\d[\d_.]*)")
 _CALCULATION: Final = lazy_pattern(
@@ -56,6 +66,11 @@ def quote(text: str) -> str:
         return "'" + text.replace("'", "''") + "'"
     body = "".join(_ESCAPES.get(c) or (f"\\u{ord(c):04x}" if not _PLAIN.fullmatch(c) else c) for c in text)
     return f"e'{body}'"
+
+
+def is_placeholder(cell: str) -> bool:
+    """Return whether a cell is what people write instead of a number. Such cells don't show that a column is text."""
+    return _PLACEHOLDER.fullmatch(cell) is not None
 
 
 def shorten(text: str) -> str:

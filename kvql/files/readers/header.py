@@ -12,10 +12,12 @@ from kvql.files.options import Options
 from kvql.files.readers.blocks import Row, as_columns, is_blank, length
 from kvql.language.names import KEY
 from kvql.values.date_texts import parts_of
-from kvql.values.texts import GAP_MARKERS, NULL_MARKERS
+from kvql.values.texts import GAP_MARKERS, NULL_MARKERS, is_placeholder
 
 SAMPLE_ROWS: Final = 100
 _TITLE_ROWS_MAX: Final = 50
+_HEADER_ROWS_MAX: Final = 10
+_COMPARED_ROWS: Final = 20
 _MARKERS: Final = (NULL_MARKERS | GAP_MARKERS) - {"None", "Na", "na"}
 """The markers of NULL that are unlikely to be the name of a column."""
 _SHAPES: Final = re.compile(
@@ -23,6 +25,9 @@ _SHAPES: Final = re.compile(
     r"|(?P<boolean>(?i:true|false))|(?P<address>\S+@\S+\.\w+|https?://\S+))\s*"
 )
 _MONEY: Final = r"[-+( ]*(?:[$€£¥₹] ?[-(]?[0-9][0-9.,]*|[0-9][0-9.,]*\s?[$€£¥₹])\)?"
+_FIGURE: Final = r"\W{0,3}[0-9][0-9.,'\s]*\W{0,3}"
+_SCALE: Final = r"\W+000s?\W*|\W*(?:1[ ,.]?)?000(?:s| [^\W\d].*)\W*"
+"""Matches headings such as ``£000`` and ``1000 t``."""
 _UNIT: Final = (
     r"[(\[].*[)\]]|[-=]{2,}|"
     r"(?:in )?(?:[%‰$€£¥#]|°[CFK]?|deg ?[CF]?|degrees?|EUR|USD|GBP|CHF|JPY|pp[mb]|pcs|percent|mph|rpm"
@@ -187,13 +192,82 @@ def _usual_shapes(rows: Sequence[Row], width: int) -> list[str]:
     return ["text" if len(shapes) > 1 else "".join(shapes) for shapes in found]
 
 
-def is_second_header(row: Row, below: Sequence[Row]) -> bool:
-    """Return whether a row has texts and nothing else above the columns of numbers, as a row of units has."""
-    shapes = _usual_shapes(below[:20], len(row.cells))
-    cells = [cell for cell, usual in zip(row.cells, shapes, strict=True) if usual not in ("text", "")]
-    words = [cell for cell in cells if not is_blank(cell) and cell.strip() not in (*NULL_MARKERS, *GAP_MARKERS)]
-    are_words = all(shape(cell) == "text" and not re.match(r"\W*[0-9]", cell) for cell in words)
-    return "number" in shapes and bool(words) and are_words
+def _is_gap(cell: str) -> bool:
+    cell = cell.strip()
+    return is_blank(cell) or cell in NULL_MARKERS or cell in GAP_MARKERS
+
+
+def _is_figure(cell: str) -> bool:
+    """Return whether a cell is a number in any format."""
+    return shape(cell) == "number" or re.fullmatch(_FIGURE, cell.strip()) is not None
+
+
+def headings(row: Row, below: Sequence[Row]) -> list[str]:
+    """Return the words that a row has above columns of numbers or dates. Return none if it has values there too."""
+    words: list[str] = []
+    years: list[str] = []
+    doubtful = 0
+    has_numbers = False
+    for at, cell in enumerate(row.cells):
+        column = [other.cells[at] for other in below[:_COMPARED_ROWS] if at < len(other.cells)]
+        column = [other for other in column if not _is_gap(other) and not is_placeholder(other.strip())]
+        are_numbers = bool(column) and all(map(_is_figure, column))
+        has_numbers |= are_numbers
+        if not are_numbers and (not column or "text" in map(shape, column)):
+            continue
+        if _is_gap(cell) or (is_placeholder(cell.strip()) and not re.fullmatch(_UNIT, cell.strip())):
+            continue
+        if _is_year(cell) and not any(map(_is_year, column)):
+            years.append(cell)
+        elif re.fullmatch(_SCALE, cell) or (shape(cell) == "text" and not re.match(r"\W*[0-9]", cell)):
+            words.append(cell)
+        elif (shape(cell) == "text" and not _is_figure(cell)) or cell in ("1000", "1,000"):
+            doubtful += 1  # cells such as 15-24, 12 kg and 1000 may be headings or values
+        else:
+            return []
+    # Years are headings if they repeat, as they do below headings such as Men and Women.
+    if len(set(years)) < len(years) and len(set(years)) > 1:
+        words += years
+    elif years:
+        return []
+    return words if has_numbers and len(words) > doubtful else []
+
+
+def header_rows(rows: Sequence[Row]) -> int:
+    """Return how many of the first rows look like parts of the header. The first one always counts."""
+    first = rows[0]
+    found = 1
+    for count in range(2, min(_HEADER_ROWS_MAX + 1, len(rows))):
+        last = rows[count - 1]
+        below = rows[count:]
+        if len(last.cells) != len(first.cells) or last.cells == first.cells or len(below) < count - 1:
+            break
+        # A row in the middle of a header may have no headings to show, because the next row has words too.
+        words = headings(last, below)
+        if not words and any(_is_value(cell) and not re.fullmatch(_SCALE, cell) for cell in last.cells):
+            break
+        # A word that recurs is a value, such as "closed" among prices.
+        recurs = len(set(words)) == 1 and any(words[0] in row.cells and row.cells != last.cells for row in below)
+        if words and not recurs:
+            found = count
+    return found
+
+
+def _is_value(cell: str) -> bool:
+    return shape(cell) == "date" or (_is_figure(cell) and not _is_year(cell))
+
+
+def row_of_names(rows: Sequence[Row], used_names: Collection[str]) -> int:
+    """Return which row of a header names the columns, given the lower-case names that a query uses.
+
+    If these don't decide, it is the first row, unless that one only has a few headings.
+    """
+    matches = [len(set(column_names(row.cells)).intersection(used_names)) for row in rows]
+    if max(matches) > min(matches):
+        return matches.index(max(matches))
+    counts = [len({cell for cell in row.cells if not is_blank(cell)}) for row in rows]
+    best = counts.index(max(counts))
+    return best if 2 * counts[0] <= counts[best] or is_blank(rows[0].cells[0]) else 0
 
 
 def has_only_units(row: Row) -> bool:
@@ -263,7 +337,7 @@ def fewest_cells(rows: Sequence[Row], width: int, names: Sequence[str]) -> int:
 def line_with_names(rows: Sequence[Row], names: Collection[str]) -> int | None:
     """Return the line of a later row that looks like a header, and has one of these lower-case names."""
     for at, row in enumerate(rows[1:_TITLE_ROWS_MAX], 1):
-        if any(name in names for name in column_names(row.cells)) and is_second_header(row, rows[at + 1 :]):
+        if any(name in names for name in column_names(row.cells)) and headings(row, rows[at + 1 :]):
             return row.line
     return None
 

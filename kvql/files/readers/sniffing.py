@@ -17,9 +17,9 @@ from kvql.files.readers.dialects import NO_QUOTE, PHRASE, RULER, WORD, Dialect, 
 from kvql.files.readers.header import (
     SAMPLE_ROWS,
     has_only_names,
+    headings,
     is_header,
     is_one_column,
-    is_second_header,
     shape,
     usual_width,
 )
@@ -232,7 +232,7 @@ class Sniffer:
     def _has_remark(self, lines: Sequence[str], mark: str, rows: Sequence[Row]) -> bool:
         """Return whether a line with the mark and a space has words where the rows have numbers."""
         remarks = rows_of("".join([line for line in lines[1:] if line.startswith(f"{mark} ")]), self.dialect, 1, 5)[0]
-        return any(is_second_header(remark, rows[1:]) for remark in remarks)
+        return any(headings(remark, rows[1:]) for remark in remarks)
 
     def _is_remark(self, row: Row, below: Sequence[Row], mark: str, count: int) -> bool:
         """Return whether the last of so many lines with the mark is a comment, although it has the cells of a row."""

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, Protocol
 from kvql import errors
 from kvql.errors import Error
 from kvql.files import formulas
-from kvql.files.hints import add_option, with_option
+from kvql.files.hints import Clause, FileHint, add_option, clauses_in, join_hints, with_option
 from kvql.files.options import ALIGNED, TEXT_CELLS, Options, Placement
 from kvql.files.pages import COLUMNS_MAX, HEADER_HINT, Findings, Origin, is_code_fence
 from kvql.files.readers import footnotes, header, totals
@@ -148,29 +148,51 @@ class Table:
         return shorten(row.text.strip(self._grid.delimiter.replace(ALIGNED, "") or None))
 
     def _header_rows(self, rows: Sequence[Row], key_names: Collection[str]) -> int:
-        """Return 0 if the first row is data, 2 if a row of units follows the names, and otherwise 1."""
+        """Return the number of header rows, which is 0 if the first row is data. Raise 22023 if that is unclear."""
         self._findings.header_line = partial(header.line_with_names, rows)
         if not header.names_key(rows[0], key_names) and not header.is_header(rows[0], rows[1:]):
             return 0
-        if self._options.skip is None and (later := header.later_header(rows)) is not None:
-            message = f"line {later.line} is read as a row, but may be the header: {self._shown(later)}"
-            self._findings.warn(message, "to start at that line, " + add_option("skip", later.line - 1))
-            self._findings.header_hint = f"if line {later.line} is the header, " + add_option("skip", later.line - 1)
-        if len(rows) < 3 or len(rows[1].cells) != len(rows[0].cells) or rows[1].cells == rows[0].cells:
-            return 1
-        row, nulls = rows[1], self._options.null or frozenset()
-        if not nulls.isdisjoint(filter(None, row.cells)) or not header.is_second_header(row, rows[2:]):
-            return 1
-        if header.has_only_units(row) and rows[0].cells[0] != KEY:
+        count = 1 if rows[0].cells[0] == KEY else header.header_rows(rows)  # an export has a single header row
+        if count > 1 and not self._has_null(rows[count - 1]):
+            row = rows[1]
+            if not all(map(header.has_only_units, rows[1:count])):
+                raise self._unclear_header(rows[:count])
             message = f"line {row.line} was skipped because it appears to contain units: {self._shown(row)}"
             self._findings.warn(message, "if it contains data, " + add_option("header", 1))
-            return 2
-        message = f"line {row.line} is read as a row, but may be a second header row: {self._shown(row)}"
-        hint = "to skip it, " + add_option("header", 2)
-        hint += "; to use it as the header, " + with_option("skip", row.line - 1)
-        self._findings.warn(message, hint)
-        self._findings.header_hint = f"if line {row.line} is a second header row, " + add_option("header", 2)
+            return count
+        if self._options.skip is None and (later := header.later_header(rows)) is not None:
+            hint = f"if line {later.line} is the header, " + add_option("skip", later.line - 1)
+            if len(header.headings(later, rows[rows.index(later) + 1 :])) > 1:
+                hint += "; if it is data, " + add_option("header", 1)
+                raise errors.error(
+                    errors.INVALID, f"line {later.line} may be the header: {self._shown(later)}", hint=hint
+                )
+            message = f"line {later.line} is read as a row, but may be the header: {self._shown(later)}"
+            self._findings.warn(message, "to start at that line, " + add_option("skip", later.line - 1))
+            self._findings.header_hint = hint
         return 1
+
+    def _has_null(self, row: Row) -> bool:
+        """Return whether the option ``null`` names one of the cells of a row, which shows that the row is data."""
+        markers = [self._options.null or (), *[own.get("null", ()) for own in self._options.of_columns.values()]]
+        return any(cell.strip() in own for own in markers for cell in row.cells if not is_blank(cell))
+
+    def _unclear_header(self, rows: Sequence[Row]) -> Error:
+        """Return the error for rows that may all belong to the header. The most likely option comes first."""
+        where = f"line {rows[1].line}" if len(rows) == 2 else f"lines {rows[1].line} to {rows[-1].line}"
+        message = f"{where} may be part of the header: {self._shown(rows[1])}"
+
+        def with_names_from(at: int) -> str:
+            clause = add_option("header", len(rows) - at)
+            if at:
+                further = clauses_in(clause) if at < len(rows) - 1 else []
+                clause = FileHint(Clause("WITH", rows[at].line - 1, "skip", also=tuple(further)))
+            return f"to take the column names from line {rows[at].line}, " + clause
+
+        best = header.row_of_names(rows, self._options.used_names)
+        hints = [with_names_from(best), with_names_from(0 if best else 1)]
+        hints.append(f"if line {rows[1].line} is data, " + add_option("header", 1))
+        return errors.error(errors.INVALID, message, hint=join_hints(hints))
 
     def _header_rows_of_copy(self, rows: Sequence[Row], placement: Placement) -> int:
         """Return 1 if the first row has the names of the table. Any other first row is data."""
@@ -229,7 +251,7 @@ class Table:
                 self._look_for_notes(held)
                 held = self._without_notes(held)
             if not self._options.totals and len(held):
-                self._look_for_summary(held)
+                self._look_for_summary(held, done, size)
                 held = self._without_notes(held)
             if not self._options.totals and len(held):
                 self._look_for_totals(first or held, held, done, size)
@@ -244,8 +266,16 @@ class Table:
         is_exact = self._options.placement is not None or self.names[0] == KEY  # COPY and exports have only data
         return self.width > 1 and not is_exact
 
-    def _look_for_summary(self, last: Block) -> None:
-        if not self._may_have_footer or (row := footnotes.first_of_summary(last, self.width)) is None:
+    def _all_blocks(self, last: Block, done: int, size: int) -> Callable[[], Iterator[Block]]:
+        """Return a function that reads the table again. ``done`` rows precede its ``last`` block."""
+        return lambda: self.blocks(size) if done else iter([last])
+
+    def _look_for_summary(self, last: Block, done: int, size: int) -> None:
+        if not self._may_have_footer:
+            return
+        has_averages = partial(totals.has_averages, self._all_blocks(last, done, size))
+        row = footnotes.first_of_summary(last, self.width, lambda cells, rows: has_averages(cells, done + rows))
+        if row is None:
             return
         if self._options.totals is None:
             raise totals.refusal(f"line {row.line} looks like a total or a summary: {self._shown(row)}")
@@ -253,7 +283,7 @@ class Table:
         self._findings.note(f"skipped the summary below the table, from line {row.line} on: {self._shown(row)}")
 
     def _look_for_notes(self, last: Block) -> None:
-        if self._may_have_footer and (row := footnotes.first_note(last)):
+        if self._may_have_footer and (row := footnotes.first_note(last, self.width)):
             self._notes_line = row.line
             message = f"skipped the notes below the table, from line {row.line} on: {self._shown(row)}"
             self._findings.warn(message, "if they are data, " + add_option("totals", True))
@@ -271,10 +301,7 @@ class Table:
         """Raise an error if a row is a total, unless the option ``totals`` says what to do with it."""
         if self.names[0] == KEY and self._options.totals is None:  # in an export, a pair called "total" is a pair
             return
-
-        def blocks() -> Iterator[Block]:
-            return self.blocks(size) if done else iter([last])
-
+        blocks = self._all_blocks(last, done, size)
         outer = totals.trailing(last, self.width, done, blocks)
         if self._options.totals is None:
             outer = outer or totals.leading(first, self.width, blocks)

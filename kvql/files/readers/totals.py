@@ -1,8 +1,8 @@
 """Find the rows of a table that sum up others. A query would count their numbers twice.
 
 Such a row may also be data, so it is never dropped by a guess. If its label and its sums both say that it is a total,
-the user must choose with the option ``totals``. The first and the last row need no label, if their sums can't be a
-coincidence.
+the user must choose with the option ``totals``. Published totals are often rounded, or include suppressed cells, so
+the sums needn't be exact. The first and the last row need no label, if their sums can't be a coincidence.
 """
 
 from __future__ import annotations
@@ -41,6 +41,10 @@ _COLUMNS_MAX: Final = 8
 _LEVELS_MAX: Final = 4
 """The number of levels of nested subtotals, including the rows themselves, that are recognized."""
 _FEW_ROWS: Final = 20
+_TOLERANCE: Final = 0.01
+"""How far a total may be from the sum of its rows, as a fraction."""
+_MANY_TERMS: Final = 10
+"""A row without a label may be an inexact total if it is close to the sum of this many numbers."""
 _ODDS_MIN: Final = 10_000
 """Sums that agree by chance less often than once in so many files are not a coincidence."""
 
@@ -58,6 +62,12 @@ def _is_amount(cell: str) -> bool:
 
 def _is_loose_label(cell: str) -> bool:
     return re.match(_LOOSE_LABEL, cell) is not None
+
+
+def has_label(cells: Sequence[str]) -> bool:
+    """Return whether a row has a number, and a cell such as ``Total`` or ``Total 2025``."""
+    is_labelled = any(len(cell) < 80 and (_is_loose_label(cell) or re.fullmatch(_LABEL, cell)) for cell in cells)
+    return is_labelled and any(map(_is_amount, cells))
 
 
 def labelled(block: Block, width: int) -> list[int]:
@@ -87,12 +97,12 @@ def check(
     suspects = {row.line: row for part in (head, tail) for row in map(part.row, labelled(part, width))}
     columns = list(dict.fromkeys([at for row in suspects.values() for at in _amounts(row.cells)]))
     total = _agreeing(blocks(), width, columns[:_COLUMNS_MAX]) if columns else None
+    if total is None and columns:
+        _check_nested([*suspects.values()], blocks(), width, columns[:_COLUMNS_MAX])
     if outer is not None and outer.is_certain:
         total = total or outer.row
     if total is not None:
         raise refusal(f"line {total.line} looks like a total of other rows: {shorten(total.text)}")
-    if columns:
-        _check_nested([*suspects.values()], blocks(), width, columns[:_COLUMNS_MAX])
     if outer is not None:
         message = f"line {outer.row.line} looks like a total, but is read as a row: {shorten(outer.row.text)}"
         findings.warn(message, "to skip it, " + add_option("totals", False))
@@ -188,21 +198,41 @@ def _judge(cells: Sequence[str], nearby: Block, blocks: Callable[[], Iterator[Bl
     filled = [at for at, cell in enumerate(cells) if not (is_blank(cell) or _is_loose_label(cell))]
     is_bare = 0 not in filled and all(_is_amount(cells[at]) for at in filled)
     columns = _amounts(cells)[:_COLUMNS_MAX]
-    may_be_total = is_bare or len(nearby) < _FEW_ROWS or any(_exceeds(cells[at], nearby.column(at)) for at in columns)
+    is_labelled = has_label(cells)
+    may_be_total = (
+        is_bare
+        or is_labelled
+        or len(nearby) < _FEW_ROWS
+        or any(_exceeds(cells[at], nearby.column(at)) for at in columns)
+    )
     if not columns or not may_be_total:
         return None
-    sums = _Sums(columns)
-    done = 0
-    for block in blocks():
-        rows = range(max(0, others.start - done), min(len(block), others.stop - done))
-        some = block if len(rows) == len(block) else block.only(rows)
-        sums.add({at: some.joined(at) for at in columns}, len(some))
-        done += len(block)
+    sums = _sums_of(blocks(), columns, others)
     odds = sums.odds(cells)
     if math.prod(odds) >= _ODDS_MIN or len(odds) > max(1, len(columns) // 2):
         return True
+    if sums.is_inexact_total(cells, is_labelled=is_labelled):
+        return True
     needed = 2 if any(map(_is_loose_label, cells)) else min(2, len(columns))
     return len(columns) > 1 if is_bare and sums.rows > 1 and sums.matches(cells) >= needed else None
+
+
+def _sums_of(blocks: Iterator[Block], columns: Sequence[int], wanted: range) -> _Sums:
+    """Add up some columns in the rows with the ``wanted`` indexes."""
+    sums = _Sums(columns)
+    done = 0
+    for block in blocks:
+        rows = range(max(0, wanted.start - done), min(len(block), wanted.stop - done))
+        some = block if len(rows) == len(block) else block.only(rows)
+        sums.add({at: some.joined(at) for at in columns}, len(some))
+        done += len(block)
+    return sums
+
+
+def has_averages(blocks: Callable[[], Iterator[Block]], cells: Sequence[str], rows: int) -> bool:
+    """Return whether at least half of a row's numbers are the averages of the first ``rows`` rows of the table."""
+    columns = _amounts(cells)[:_COLUMNS_MAX]
+    return bool(columns) and 2 * _sums_of(blocks(), columns, range(rows)).averages(cells) >= len(columns)
 
 
 def _exceeds(cell: str, others: Sequence[str]) -> bool:
@@ -230,12 +260,18 @@ class _Sums:
         """How many numbers other than 0 each sum has."""
         self._steps = dict.fromkeys(self._sums, 0)
         """Their greatest common divisor, in millionths."""
+        self._counts = dict.fromkeys(self._sums, 0)
+        """How many numbers each sum has, including 0."""
+        self._largest = dict.fromkeys(self._sums, 0.0)
         self.rows = 0
 
     def add(self, lines: dict[int, str], rows: int) -> None:
         self.rows += rows
         for at, mark in self._sums:
-            terms = list(filter(None, map(float, _numbers(lines[at], mark))))
+            numbers = _numbers(lines[at], mark)
+            terms = list(filter(None, map(float, numbers)))
+            self._counts[at, mark] += len(numbers)
+            self._largest[at, mark] = max([self._largest[at, mark], *map(abs, terms)])
             self._sums[at, mark] += math.fsum(terms)
             self._terms[at, mark] += len(terms)
             self._steps[at, mark] = math.gcd(self._steps[at, mark], *[round(term * 1e6) for term in terms])
@@ -257,6 +293,35 @@ class _Sums:
                     odds[at] = round(abs(total) * 1e6 / step)
         return set(odds.values())
 
+    def averages(self, cells: Sequence[str]) -> int:
+        """Return how many cells of a row are the average of their column, apart from rounding."""
+        matches = set()
+        for (at, mark), found in self._sums.items():
+            for average in _numbers(cells[at], mark) if self._counts[at, mark] > 1 else ():
+                rounding = min(0.51 / 10 ** len(average.partition(".")[2]), abs(float(average)) / 20)
+                if math.isclose(found / self._counts[at, mark], float(average), rel_tol=1e-9, abs_tol=rounding):
+                    matches.add(at)
+        return len(matches)
+
+    def is_inexact_total(self, cells: Sequence[str], *, is_labelled: bool) -> bool:
+        """Return whether a row is too large to be just another row, although it doesn't have the exact sums.
+
+        With a label, the row must clearly exceed every other one. Without a label, it must also be close to their sum.
+        """
+        large = set()
+        close = set()
+        for (at, mark), found in self._sums.items():
+            largest = self._largest[at, mark]
+            terms = self._terms[at, mark]
+            for total in map(float, _numbers(cells[at], mark)):
+                if terms > 3 and 1.25 * largest < total <= 2 * found:
+                    large.add(at)
+                # In a series that doubles, the last number is close to the sum of the others, too.
+                if terms >= _MANY_TERMS and total > 3 * largest and math.isclose(found, total, rel_tol=_TOLERANCE):
+                    close.add(total)
+        columns = {at for at, _ in self._sums}
+        return len(close) > 1 or (is_labelled and 2 * len(large) >= len(columns))
+
     def matches(self, cells: Sequence[str], times: int = 1) -> int:
         """Return how many cells of a row are the sum of their column, after they are multiplied by ``times``."""
         amounts = _amounts(cells)
@@ -265,6 +330,8 @@ class _Sums:
             for total in _numbers(cells[at], mark) if at in amounts else ():
                 # each of the rows may have been rounded
                 rounding = 0.51 * min(self.rows, 10) / 10 ** len(total.partition(".")[2]) if "." in total else 0
-                if float(total) and math.isclose(found, times * float(total), rel_tol=1e-12, abs_tol=rounding):
+                is_large = self._terms[at, mark] > 3 and float(total) > 2 * self._largest[at, mark]
+                tolerance = _TOLERANCE if is_large else 1e-12
+                if float(total) and math.isclose(found, times * float(total), rel_tol=tolerance, abs_tol=rounding):
                     matches.add(at)
         return len(matches)

@@ -16,8 +16,9 @@ from kvql.files.options import Options
 from kvql.files.readers.blocks import EMPTY_TEXT, Block, SheetText, Uncalculated
 from kvql.files.types import numbers
 from kvql.files.types.numbers import SPACES, Spelling
+from kvql.files.undecided import ODD_CELLS_MAX
 from kvql.values import Json, date_texts
-from kvql.values.texts import GAP_MARKERS, NULL_MARKERS, shorten
+from kvql.values.texts import GAP_MARKERS, NULL_MARKERS, is_placeholder, shorten
 
 TEXT: Final = "text"
 MISSING: Final = "missing"
@@ -26,11 +27,6 @@ JSON: Final = "json"
 CONVERTED: Final = "converted date"
 PLUS: Final = "whole number with a plus"
 PLACEHOLDER: Final = "placeholder"
-_is_placeholder: Final = re.compile(
-    r"(?i)[\W_]{1,8}|#[A-Z/0-9]+[!?]?|[-+]?inf(?:inity)?|n[./ ]?[ad]\.?|x+|tb[acd]|nil|none|null|nan"
-    r"|unknown|missing|pending|suppressed|withheld|not (?:available|applicable|known|reported)|no data"
-).fullmatch
-"""Matches what people write instead of a number. However many there are, they don't show that a column is text."""
 _is_near_number: Final = re.compile(r"[<>≤≥~]=? ?[0-9][0-9.,]*%?|\([0-9,]+\)|[0-9]+[-.]|[-+–] [0-9][0-9., ]*").fullmatch
 """Matches cells such as ``<5``, ``12.``, ``(1)`` and ``(3,4)``, which may stand for numbers. Like placeholders,
 they don't show that a column is text."""
@@ -40,7 +36,6 @@ _is_identifier: Final = re.compile(r"[A-Z][-A-Z0-9./ ]*[0-9][A-Z]?|[0-9]+[AC-FH-
 _is_date: Final = re.compile(r"[0-9]{1,2}/[0-9]{1,2}/[0-9]{4}|[0-9]{4}-[0-9]{2}-[0-9]{2}").fullmatch
 _is_abbreviated: Final = re.compile(r"(?:[$€£][0-9]+(?:\.[0-9]+)?|[0-9]+\.[0-9]+) ?(?:[kKMB]|bn|[mb]illion)").fullmatch
 _has_four_digits: Final = re.compile("[0-9]{4}").search
-ODD_CELLS_MAX: Final = 8
 _BY_DIGITS: Final = re.compile(r"\s*[\[{]|.*[0-9][eE][-+]?[0-9]{3}").match
 """Matches the shapes of JSON and long exponents, whose cells can be of several sorts."""
 _SURELY_TEXT: Final = 200
@@ -256,7 +251,7 @@ class Counts:
             except Error:
                 return TEXT
             return JSON
-        return PLACEHOLDER if _is_placeholder(cell) or _is_near_number(cell) else TEXT
+        return PLACEHOLDER if is_placeholder(cell) or _is_near_number(cell) else TEXT
 
     def _look_for_stored_texts(self, block: Block, at: int) -> None:
         """Note the cells of a sheet that are stored as texts, but look like numbers."""

@@ -14,23 +14,12 @@ from kvql.files.options import ALL_COLUMNS, AUTOMATIC, Options
 from kvql.files.pages import Findings
 from kvql.files.types import numbers
 from kvql.files.types.columns import Reading
-from kvql.files.types.counts import (
-    BOOLEAN,
-    CONVERTED,
-    JSON,
-    MISSING,
-    ODD_CELLS_MAX,
-    PLACEHOLDER,
-    PLUS,
-    TEXT,
-    Counts,
-    Example,
-)
+from kvql.files.types.counts import BOOLEAN, CONVERTED, JSON, MISSING, PLACEHOLDER, PLUS, TEXT, Counts, Example
 from kvql.files.types.date_doubts import may_be_serial
 from kvql.files.types.numbers import Spelling
 from kvql.files.types.separators import Separators, number_sorts
 from kvql.files.types.times import Times, TimeSurvey
-from kvql.files.undecided import Undecided, refusal
+from kvql.files.undecided import ODD_CELLS_MAX, Undecided, refusal
 from kvql.language.names import counted, short
 from kvql.result import Notice, WarningNotice
 from kvql.values import Type, date_texts
@@ -299,18 +288,25 @@ class ColumnInference:
         return Reading(Type.TEXT)
 
     def _suffix_hint(self) -> str:
-        """Offer to drop a suffix, if that turns every cell into a number."""
+        """Offer to drop a suffix if that turns every cell into a number. Beside footnote marks, allow a few words."""
         seen = self._seen
-        if not seen.measure or seen.measures.total() < seen.count({TEXT, PLACEHOLDER}):
+        option = add_option("types", "decimal", self._name)
+        if not seen.measure:
             return ""
-        return "to drop the suffix, " + add_option("types", "decimal", self._name)
+        if seen.measures.total() >= seen.count({TEXT, PLACEHOLDER}):
+            return "to drop the suffix, " + option
+        words = [cell for cell in seen.odd_cells if not numbers.without_measure(cell)[1]]
+        if seen.measure != numbers.FOOTNOTE or not words or len(seen.odd_cells) > ODD_CELLS_MAX:
+            return ""
+        start = f"to drop the suffix, and read cells such as {shorten(words[0])} as NULL, "
+        return start + also_with(option, clauses_in(self.null_option(words)))
 
     def _unclear_numbers(self, sorts: set[Hashable], numeric: set[Hashable], mark: str | None) -> Undecided:
         unclear_mark = self._separators.doubt_about(self._seen)
         if words := sorts - set(Spelling) - numeric:
             cause = self._odd_cells(words, "a number")
             hint = self._hint_for_odd_cells(list(self._seen.odd_cells))
-            if self._seen.has_codes:
+            if self._seen.has_codes and all(numbers.as_json(one, mark or ".") for one in self._seen.odd_cells):
                 hint = "if it is a number, " + add_option("types", "decimal", self._name) + "; " + self._text_hint()
             elif unclear_mark:
                 hint = also_with(hint, clauses_in(self._which_mark())[:1])

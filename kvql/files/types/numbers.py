@@ -83,9 +83,11 @@ _WITH_UNIT: Final = re.compile(
 ).fullmatch
 ORDINAL: Final = "th"
 """The unit of ``1st``, ``2nd`` and ``4th``."""
+FOOTNOTE: Final = "*"
+"""The unit of ``12*``, ``12[a]`` and ``12 (3)``."""
 _WITH_MEASURE: Final = re.compile(
     rf"(-?[0-9][0-9.,]*)[{SPACES}]?(°[CF]?|[kmµ]g|[kcm]m|[mc][lL]|lbs?|oz|ft|mi|mph|km/h|kWh?|kcal|[kKMGT]B|[kMG]Hz|ms|mins?"
-    r"|\+|(?P<ordinal>(?<=[0-9])(?:st|nd|rd|th))|(?P<footnote>[*†‡]+|\[\w{1,3}\]|\(\?\))"
+    r"|\+|(?P<ordinal>(?<=[0-9])(?:st|nd|rd|th))|(?P<footnote>[*†‡]+|\[\w{1,3}\]|\(\?\)|(?:\(\w{1,2}\))+)"
     rf"|(?<=[{SPACES}])(?:[gmlLtshW]|in|ha|sq ?ft|m[²2]|(?:second|minute|hour|day|week|month|year|mile)s?))"
 ).fullmatch
 _AS_MINUS: Final = str.maketrans("(–", "--", "+")
@@ -150,7 +152,7 @@ def without_measure(cell: str) -> tuple[str, str]:
         return cell, ""
     if found["ordinal"]:
         return found[1], ORDINAL
-    unit = "*" if found["footnote"] else found[2]
+    unit = FOOTNOTE if found["footnote"] else found[2]
     return found[1], unit.removesuffix("s") if len(unit) > len("ms") else unit  # 1 day and 2 days have the same unit
 
 

@@ -17,6 +17,7 @@ from kvql.files.options import AUTOMATIC, Options
 from kvql.files.pages import Findings
 from kvql.files.readers.blocks import EMPTY_TEXT, Block
 from kvql.files.types.date_doubts import EXCEL_FIRST_YEAR, DateDigits, UnclearDates, unclear_dates
+from kvql.files.undecided import ODD_CELLS_MAX
 from kvql.language.names import short
 from kvql.values import TIMES_AS_WRITTEN, date_texts, quote
 from kvql.values.date_texts import DATE, DAY_FIRST, MONTH, MONTH_FIRST, PERIODS, TIMESTAMP, Converter, TimeForm
@@ -35,7 +36,6 @@ _CONTRADICTS: Final = {
 _SECONDS: Final = re.compile(r"(?<=[ T][0-9]{2}:[0-9]{2}:[0-9]{2})(?:[.,][0-9]+)?")
 _FRACTION: Final = re.compile(r":[0-9]{2}:[0-9]{2}[.,]([0-9]+)").search
 _ONES: Final = bytes.maketrans(b"023456789", b"111111111")
-_OTHERS_MAX: Final = 8
 _PADDABLE: Final = re.compile(
     r"([1-9][0-9]{3})([-/])([0-9]{1,2})\2([0-9]{1,2})(?:([ T])([0-9]{1,2})(:[0-9]{2}[-+:.0-9Z]{0,20}))?"
 ).fullmatch
@@ -278,7 +278,7 @@ class TimeSurvey:
     def _find_others(self, block: Block, at: int) -> None:
         cells = block.column(at)
         for written in dict.fromkeys(cells):
-            if len(self.others) > _OTHERS_MAX:
+            if len(self.others) > ODD_CELLS_MAX:
                 return
             cell = written.strip()
             if cell not in self._nulls and cell not in self.others and _parts_of(cell) is None:

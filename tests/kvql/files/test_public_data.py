@@ -135,6 +135,10 @@ def test_the_notes_below_a_table_are_skipped(load, notes, end):
         "\nAverage,5.7,\n\nMax,8.6,",
         "\nGrand Total,6.1,",
         "Total,17.2,\nMean,5.7,",
+        "Average,5.7,",
+        "League average,5.73,",
+        "Mean,5.73,\nMax,8.6,",
+        "Max,8.6,\nMean,5.73,\nTotal,17.2,",
         "\nMedian,5.7,\n\nSource: ONS",
     ],
 )
@@ -165,7 +169,7 @@ def test_a_total_of_nested_subtotals_is_refused(load):
 @pytest.mark.parametrize(
     "rows",
     [
-        "Good,5\nPoor,3\nAverage,4",
+        "Good,5\nPoor,3\nAverage,9",
         "Ann,1\n\nMax,2",
         "a,Y\n\nb,N\nAverage,Y",
         "a,Low\n\nb,High\n\nc,Average",

@@ -257,7 +257,7 @@ def test_a_column_that_is_named_below_the_header_gets_a_hint_to_skip(load: Impor
     rows = [("Region", "Columna1"), ("Town", "Total"), ("x", 10), ("y", 25)]
     cells = {f"{column}{n}": cell for n, row in enumerate(rows, 1) for column, cell in zip("AB", row, strict=True)}
     (load.folder / "a.xlsx").write_bytes(workbook(One=cells, Two={"A1": "n", "A2": 5}))
-    with pytest.raises(kvql.Error, match="column Total does not exist") as caught:
+    with pytest.raises(kvql.Error, match="line 2 may be part of the header") as caught:
         load.con.execute("SELECT sum(Total) FROM 'a.xlsx'")
-    source = caught.value.hint.partition("write ")[2]
+    source = caught.value.hint.partition("write ")[2].partition(";")[0]
     assert load.con.execute(f"SELECT sum(Total) FROM {source}").fetchall() == [(35,)]
