@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from functools import cache
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
 from kvql.errors import Error
@@ -14,12 +14,14 @@ from kvql.files.column_flow import ColumnFlow, Columns, FileColumn, Output, Rank
 from kvql.files.description import Description
 from kvql.files.hints import add_option
 from kvql.files.host import Session
-from kvql.files.json_numbers import mixture_of
 from kvql.files.reading import DataFile
 from kvql.files.undecided import Undecided, refusal
 from kvql.language.names import quoted, short
 from kvql.node import Node, changed
 from kvql.values.texts import GAP_MARKERS, NULL_MARKERS, shorten
+
+if TYPE_CHECKING:
+    from kvql.files.json_numbers import Mixture
 
 _BOOLEAN_WORDS: Final = frozenset({"true", "false", "t", "f", "yes", "no", "y", "n"})
 _UNTYPED: Final = ("", "any", "json", "jsonb")
@@ -45,7 +47,7 @@ class ColumnChecks:
         self._files = files
         self._located = located
         self._fields = cache(lambda table: _fields_of(session, table))
-        self._mixture = cache(lambda column: mixture_of(files[column.source], (column.name, *column.path)))
+        self._mixture = cache(lambda column: _mixture_of(files[column.source], column))
 
     def refuse_undecided(self) -> None:
         """Raise an error if the statement depends on the meaning of an undecided column."""
@@ -187,6 +189,13 @@ def _is_inferred_text(file: DataFile, name: str) -> bool:
     """Return whether KVQL itself has chosen to read a column as plain text, rather than the user or the format."""
     is_inferred = file.format in _INFERRED and file.options.type_of(name) is None
     return is_inferred and file.types.get(name) == "text" and name not in file.times
+
+
+def _mixture_of(files: Sequence[DataFile], column: FileColumn) -> Mixture:
+    # A query on a CSV file shouldn't have to load the JSON reader.
+    from kvql.files.json_numbers import mixture_of
+
+    return mixture_of(files, (column.name, *column.path))
 
 
 def _is_text(kind: str) -> bool:

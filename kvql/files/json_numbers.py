@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from kvql.files.pages import ABSENT
+from kvql.files.readers.json_rows import CheckedPage
 from kvql.files.reading import DataFile
 from kvql.language.names import sql_path
 from kvql.values.texts import GAP_MARKERS, NULL_MARKERS, shorten
@@ -112,6 +113,9 @@ class Mixture:
 def mixture_of(files: Sequence[DataFile], path: Sequence[str]) -> Mixture:
     """Examine a column, or a field inside it, in all the files of a source."""
     mixture = Mixture(path)
+    pages = (file.page(piece.part) for file in files for piece in file.pieces)
+    if all(isinstance(page, CheckedPage) and not page.may_have_string(path[-1]) for page in pages):
+        return mixture  # the usual case for numbers, which then don't have to be counted
     for fragments in _fragments(files, path):
         mixture.add(fragments)
         if mixture.words > _SURELY_TEXT and mixture.is_text:

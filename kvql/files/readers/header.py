@@ -347,4 +347,4 @@ def later_header(rows: Sequence[Row]) -> Row | None:
     shapes = [shape(row.cells[0]) if row.cells else "" for row in rows]
     at = next((at for at, one in enumerate(shapes) if one != "text"), 0)
     is_turn = 2 < at < min(_TITLE_ROWS_MAX, len(rows) - 1) and len(set(shapes[at:])) == 1 and bool(shapes[at])
-    return rows[at - 1] if is_turn and are_names(rows[at - 1].cells) else None
+    return rows[at - 1] if is_turn and are_names(rows[at - 1].cells) and rows[at - 1].cells != rows[0].cells else None

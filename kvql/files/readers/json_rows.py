@@ -679,6 +679,11 @@ class CheckedPage(_Objects):
         members = {name: list(map(attrgetter(f"f{at}"), rows)) for at, name in enumerate(distinct)}
         return [Fragments(self._times.converted(name, members[name])) for name in names]
 
+    def may_have_string(self, name: str) -> bool:
+        """Return false if no member with this name, at any depth, is a string. This doesn't decode the rows."""
+        may_be_escaped = not re.fullmatch(r"[-\w .]+", name, re.ASCII) or b"\\u00" in self._data
+        return may_be_escaped or re.search(rb'"%b"\s*:\s*"' % re.escape(name).encode(), self._data) is not None
+
     def fragments(self, name: str) -> Sequence[Any]:
         return self.columns([name])[0][0]
 

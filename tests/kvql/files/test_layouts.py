@@ -143,3 +143,11 @@ def test_a_row_of_data_above_a_note_is_kept(load):
 def test_a_sparse_table_of_sentences_has_no_notes(load):
     content = "n,remark\n,Fine\n,The pump was replaced on Monday morning.\n"
     assert answer(load, content, "SELECT count(*) FROM 'a.csv'") == (2,)
+
+
+def test_a_header_that_is_written_three_times_needs_no_option(load):
+    assert answer(load, "m,n\n" * 3 + "1,2\n3,4\n5,7\n") == (3, 13)
+
+
+def test_a_header_below_some_facts_is_refused(load):
+    assert answer_after_hint(load, "Station,Ulm\nHeight,480\nday,n\n1,3\n2,4\n") == (2, 7)
