@@ -113,7 +113,8 @@ class Result(Struct):
     so that its pairs are rows. ``last_id`` is the integer primary key of the last row that an INSERT wrote.
 
     For several statements in one message, ``completed`` and ``failed`` count them, and ``errors`` contains their
-    errors. ``revisions`` are the numbers of the commits that they made, in order, if these are known.
+    errors. ``revisions`` are the numbers of the commits that they made, in order, if these are known. ``denied``
+    counts the failures that are due to a missing privilege. It is only for the audit log, and isn't sent to clients.
     """
 
     columns: tuple[ResultColumn, ...] | None = None
@@ -130,3 +131,4 @@ class Result(Struct):
     committed: int = 0
     of_tables: bool = False
     last_id: int | None = None
+    denied: int = 0

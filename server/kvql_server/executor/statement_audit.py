@@ -32,7 +32,7 @@ def record(call: Call, outcome: Result | Error | None, cleared: Sequence[str]) -
     result = "ok" if isinstance(outcome, Result) else "failed" if outcome is None else f"failed {outcome.sqlstate}"
     revision = outcome.committed if isinstance(outcome, Result) else 0
     name = request.WhichOneof("command")
-    for query in request.queries[:SUBQUERIES_MAX] if not request.mode else ():
+    for query in request.queries[:SUBQUERIES_MAX] if request.mode not in _WRITE_NOTHING else ():
         if (inner := query.write.WhichOneof("command")) and _is_audited(query.write, inner):
             what = _what(inner, getattr(query.write, inner), call.namespace_in_use)
             _log_change(call, inner, result, what, "all pairs", revision)
@@ -44,22 +44,31 @@ def record(call: Call, outcome: Result | Error | None, cleared: Sequence[str]) -
     elif isinstance(outcome, Error):
         record_denial(call, outcome)
     elif outcome is not None:
-        for error in outcome.errors:  # each statement of a batch can be denied by itself
-            record_denial(call, error)
+        _record_batch(call, outcome)
     for namespace in cleared:
         _log_change(call, "flushdb", result, namespace, revision=revision)
     if call.lane.audited:
         _log_transaction(call, result, revision)
 
 
-def record_denial(call: Call, error: Error) -> None:
+def _record_batch(call: Call, result: Result) -> None:
+    """Log each denial in a batch. The result has only the first errors, so one more entry counts any later denials."""
+    for error in result.errors:
+        record_denial(call, error)
+    later = result.denied - sum([error.sqlstate == errors.PERMISSION_DENIED for error in result.errors])
+    if later > 0:
+        record_denial(call, errors.error(errors.PERMISSION_DENIED, "permission denied"), f"{later} more in this batch")
+
+
+def record_denial(call: Call, error: Error, detail: str = "") -> None:
     """Log an error if it says that the user lacks a privilege."""
     if error.sqlstate == errors.PERMISSION_DENIED:
         name = call.request.WhichOneof("command")
         named = "" if name is None else getattr(getattr(call.request, name), "namespace", "")
         denied = error.facts.get("subject") if error.part == pb.PART_NAMESPACE else None  # it may be in a subquery
         what = denied or named or call.namespace_in_use
-        audit.event(name or "request", "denied", actor=call.principal.name, peer=call.lane.peer or "", what=what)
+        peer = call.lane.peer or ""
+        audit.event(name or "request", "denied", actor=call.principal.name, peer=peer, what=what, detail=detail)
 
 
 def _log_change(call: Call, action: str, result: str, what: str, detail: str = "", revision: int = 0) -> None:

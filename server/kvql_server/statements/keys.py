@@ -137,6 +137,7 @@ async def _get_each(transaction: Transaction, call: Call, keys: Sequence[str]) -
     rule: KeyRule | None = None
     returned = ReturnedPairs(transaction, call, namespace)
     failures: list[Error] = []
+    denials = 0
     newest = 0
     marks = call.marks(transaction, namespace)
     async for at, some, entries in _read(transaction, call, namespace, keys):
@@ -155,10 +156,13 @@ async def _get_each(transaction: Transaction, call: Call, keys: Sequence[str]) -
                 if call.lane.transaction is not None or call.request.on_error == pb.ON_ERROR_STOP:
                     raise error
                 failures.append(error)
+                denials += error.sqlstate == errors.PERMISSION_DENIED
+            elif transaction.names.hides(transaction.storage(namespace), key):
+                denials += 1
         returned.extend(found)
     count = len(returned.pairs)
     rows = await returned.rows(lambda pairs: [(key, one.value) for key, one in pairs])
-    result = Result(KEY_VALUE, rows, count, completed=count, failed=len(keys) - count, errors=failures)
+    result = Result(KEY_VALUE, rows, count, completed=count, failed=len(keys) - count, errors=failures, denied=denials)
     if not failures:
         result.revision = _shown(transaction, call, newest)
     return result

@@ -18,7 +18,7 @@ from itertools import islice
 from typing import Final
 
 from kvql.changes import of_table, summed
-from kvql.errors import DOUBT, SLIP, WIDE_INTEGER, Error
+from kvql.errors import DOUBT, PERMISSION_DENIED, SLIP, WIDE_INTEGER, Error
 from kvql.protocol.fast_path_fields import ENVELOPE, SETTINGS, Handled
 from kvql.result import Result
 from kvql_server.executor import on_demand
@@ -75,6 +75,8 @@ async def _one_by_one(autocommit: Autocommit, call: Call, key: Key | None, done:
         total, index, _ = (done or Progress(Result(row_count=0), 0)) if key is None else await progress(call, key)
         if index == idempotency.WHOLE:
             return total
+        if done is not None:
+            total.denied = done.result.denied  # the stored progress doesn't have this count
         try:
             revisions = [
                 await _one_of_run(autocommit, call, run, at, bounds, total, key)
@@ -116,6 +118,7 @@ async def _one_of_run(
             e.about(committed=total.committed)
             raise
         total.failed += 1
+        total.denied += e.sqlstate == PERMISSION_DENIED
         if len(total.errors) < keys.ERRORS_MAX:
             total.errors.append(e)
         return 0

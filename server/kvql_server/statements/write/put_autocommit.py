@@ -228,6 +228,7 @@ class Batch:
             completed=self.completed,
             failed=len(self.failures),
             errors=shown,
+            denied=sum([error.sqlstate == errors.PERMISSION_DENIED for error in self.failures.values()]),
             revision=self.call.work.revision,
             committed=self.committed,
             revisions=[revision for _, revision in sorted((self.revisions or {}).items())],

@@ -57,7 +57,8 @@ async def write_run(call: Call, key: Key | None) -> Result:
             if done.next and not run.stop:
                 # the statements before stay committed; all others get the error
                 rest = run.count - done.next
-                _add(done.result, Result(failed=rest, errors=_copies(error, rest)), done.next)
+                denied = rest if error.sqlstate == errors.PERMISSION_DENIED else 0
+                _add(done.result, Result(failed=rest, errors=_copies(error, rest), denied=denied), done.next)
                 return done.result
             newest = done
         if error is not None:
@@ -128,6 +129,7 @@ async def _write_once(key: Key, run: Run, batch: Batch, done: Progress) -> tuple
         newest = await progress(call, key)
         if newest.next != done.next:  # the same request runs a second time, and has written this part already
             return newest, None
+        newest.result.denied = done.result.denied  # the stored progress doesn't have this count
         # if the user has no memory for the result, raise the error before anything is written
         key.put(newest.result, call.clock.statement_time())
         return await _write(key, run, batch, newest)
@@ -191,6 +193,7 @@ def _add(total: Result, part: Result, start: int) -> None:
     total.row_count += part.row_count
     total.completed += part.completed
     total.failed += part.failed
+    total.denied += part.denied
     total.notices = total.notices or part.notices
     total.revision = max(total.revision, part.revision)
     total.committed = part.committed or total.committed
