@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from kvql_server.executor import read_lag as read_lag
     from kvql_server.executor import schema_hooks as schema_hooks
     from kvql_server.executor import statement_audit as statement_audit
+    from kvql_server.executor import statement_tables as statement_tables
     from kvql_server.executor.commands import explain_dry_run as explain_dry_run
     from kvql_server.executor.commands import popping as popping
     from kvql_server.executor.commands import purging as purging
@@ -85,6 +86,7 @@ PACKAGES: Final = {
     "explain_dry_run": "kvql_server.executor.commands",
     "schema_hooks": "kvql_server.executor",
     "statement_audit": "kvql_server.executor",
+    "statement_tables": "kvql_server.executor",
     "budget_queue": "kvql_server.executor.limits",
     "cache_lookup": "kvql_server.executor.prepared",
     "popping": "kvql_server.executor.commands",

@@ -13,6 +13,10 @@ version changes (``system.policy``).
 
 Privileges on tables are part of the catalog, so they are checked when a statement opens a table in its snapshot
 (``catalog.auth``). A cached function remembers those records, and checks them together with its stamp.
+
+In ``tests/server``, the stages are covered by ``executor/test_{pipeline,rules,pending_commits,statement_*}.py``,
+``executor/limits/test_commit_admission.py``, ``system/test_policy.py`` and ``frontends/redis/test_authorization.py``,
+and on every path by ``executor/prepared/test_contract.py``.
 """
 
 from __future__ import annotations
@@ -27,6 +31,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.protocol.commands import COMMANDS
 from kvql.result import Result
+from kvql.support.stepping import Suspended, step
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import CommitOutcome, Engine
 from kvql_server.executor import on_demand, rules
@@ -58,7 +63,7 @@ class Pipeline:
 
     # ── authorize ─────────────────────────────────────────────────────────────────────────────────────────────
 
-    def authorize(self, call: Call, redis_command: str = "", stamp: PolicyStamp | None = None) -> None:
+    async def authorize(self, call: Call, redis_command: str = "", stamp: PolicyStamp | None = None) -> None:
         """Raise an error unless a statement may run. Its names must have been resolved.
 
         COMMIT and ROLLBACK are never refused, and neither is a plain EXPLAIN, which runs nothing. Only
@@ -85,7 +90,11 @@ class Pipeline:
             name = part.WhichOneof("command") or ""
             statement = rules.Submission(name, redis_command, settings, call, part, stamp is not None)
             for rule in rules.RULES:
-                rule(statement)
+                try:
+                    rule(statement)
+                except rules.NeedsTables:
+                    await statement.find_tables()
+                    rule(statement)
 
     def authorize_reuse(self, call: Call, redis_command: str = "") -> PolicyStamp:
         """Find out whether all executions of a statement may run, whatever their values are.
@@ -94,8 +103,8 @@ class Pipeline:
         """
         stamp = PolicyStamp(self.policy)
         try:
-            self.authorize(call, redis_command, stamp)
-        except (Error, rules.DependsOnExecution):
+            step(self.authorize(call, redis_command, stamp))
+        except (Error, Suspended, rules.DependsOnExecution):  # it is suspended if the catalog isn't in memory
             stamp.is_reusable = False
         return stamp
 

@@ -28,11 +28,13 @@ from kvql_server.executor import on_demand
 from kvql_server.request.context import Call
 from kvql_server.system.settings import Settings
 
-_TABLE_SOURCES: Final = (pb.Source.NAMESPACE, pb.Source.HISTORY, pb.Source.MEMBERS)
-
 
 class DependsOnExecution(Exception):
     """Ends ``Pipeline.authorize_reuse``, because a rule needs to see every execution of the statement."""
+
+
+class NeedsTables(Exception):
+    """Interrupts a rule until ``Submission.find_tables`` has read the catalog, which most statements don't need."""
 
 
 class Submission(Struct):
@@ -49,6 +51,8 @@ class Submission(Struct):
     _request: pb.Request
     _is_for_reuse: bool
     _without_values: pb.Request | None = None
+    _namespaces: frozenset[str] | None = None
+    _targets: frozenset[str] | None = None
 
     @property
     def user(self) -> str:
@@ -60,17 +64,37 @@ class Submission(Struct):
         return bool(self.command) and COMMANDS[self.command].writes
 
     @property
-    def namespace(self) -> str:
-        """The table or namespace that the statement writes to or reads first, or else the session's current namespace.
+    def namespaces(self) -> frozenset[str]:
+        """All tables and namespaces that the statement uses, including those in subqueries and behind views.
 
-        A statement can reach other tables too, as through a join, a view or Redis's MOVE. So protect a particular table
-        with privileges or a namespace option, and not with a rule.
+        This leaves out tables that it reaches only through a foreign key or CASCADE, and those that a statement about
+        whole commits finds in the history. Redis's MOVE, COPY and FLUSHALL are submitted once for each database.
         """
-        command = getattr(self._request, self.command, None)
-        named: str = getattr(command, "namespace", "")
-        if not named and isinstance(command, pb.SelectCommand):
-            named = next((one.name for one in command.sources if one.kind in _TABLE_SOURCES), "")
-        return named or self._call.request.namespace or self._call.lane.namespace
+        if self._namespaces is None:
+            raise NeedsTables
+        return self._namespaces
+
+    @property
+    def targets(self) -> frozenset[str]:
+        """The ``namespaces`` that the statement changes. For a write through a view, these are all behind the view."""
+        if self._targets is None:
+            raise NeedsTables
+        return self._targets
+
+    async def find_tables(self) -> None:
+        """Fill in ``namespaces`` and ``targets``. The pipeline calls this when a rule first asks for them."""
+        tables = on_demand.statement_tables
+        call = self._call
+        named = frozenset(tables.named_in(call.request, call.namespace_in_use))
+        targets = frozenset(tables.named_by_command(self._request, call.namespace_in_use) if self.writes else ())
+        if self.redis_command:  # it can't use views
+            self._namespaces = named
+            self._targets = targets
+            return
+        self._namespaces = await tables.behind_views(call, named)
+        self._targets = await tables.behind_views(call, targets)
+        if self._is_for_reuse and self._namespaces != named:
+            raise DependsOnExecution  # a stamp wouldn't notice that a view has been replaced
 
     @property
     def request(self) -> pb.Request:

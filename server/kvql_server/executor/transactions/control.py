@@ -50,7 +50,7 @@ async def carry_out(call: Call, hold: Hold) -> Result:
     try:
         if call.request.mode:
             on_demand.explain_dry_run.check(call.request.mode, "transaction")
-        call.pipeline.authorize(call)
+        await call.pipeline.authorize(call)
         if call.request.transaction.action == pb.TransactionCommand.COMMIT:
             if hold.call is not None and lane.transaction is not None:
                 await hold.passed(call, lane.transaction)

@@ -14,6 +14,7 @@ import math
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+from kvql.support.stepping import step
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.frontends.redis.values import value_of
 from kvql_server.request.running_request import Work
@@ -85,7 +86,8 @@ class Verdicts:
         if not stamp.is_reusable:
             ttl_ms = 0 if expiry is None else _ttl_ms(*expiry, self._executor.clock.statement_time())
             request = _request_for(namespace, name, kind, arguments, ttl_ms)
-            pipeline.authorize(self._executor.call(request, self._lane, self._principal, Work(math.inf)), name)
+            call = self._executor.call(request, self._lane, self._principal, Work(math.inf))
+            step(pipeline.authorize(call, name))  # it never waits for a Redis command
         return stamp.is_reusable and not has_options
 
 

@@ -89,6 +89,7 @@ async def _copy(pairs: Pairs, key: str, namespace: str, new: str, *, over: bool)
     collection = None if entry is None else await pairs.collection_of(key, entry)
     is_secret = await pairs.is_secret()
     with pairs.using(namespace):
+        pairs.authorize_write()
         if is_secret and not await pairs.is_secret():
             raise Refusal("ERR the source database is secret, but the destination is not")
         if entry is None or (not over and await pairs.get(new) is not None):
@@ -119,5 +120,6 @@ async def _flush(pairs: Pairs, namespaces: list[str], options: tuple[bytes, ...]
         raise Refusal(SYNTAX)
     for namespace in namespaces:
         with pairs.using(namespace):
+            pairs.authorize_write()
             await pairs.clear()
     return OK

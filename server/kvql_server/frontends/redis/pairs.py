@@ -181,6 +181,11 @@ class Pairs:
         reply: Awaitable[Any] = command.function(self, *arguments)
         return reply
 
+    def authorize_write(self) -> None:
+        """Authorize the running command again, before it writes to a namespace that it is ``using``."""
+        name, arguments = self.running
+        self.session.verdicts.authorize(self.namespace, name, "write", arguments)
+
     def note_read(self, word: str) -> None:
         """Record for an undo what a write depends on, where the name of its command does not show this."""
         self.transaction.writes.record(read_line(self.namespace, word))
