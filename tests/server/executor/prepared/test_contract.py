@@ -11,7 +11,7 @@ import time
 from collections import Counter
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing, suppress
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from kvql_server.catalog.auth import LOCAL
@@ -22,8 +22,10 @@ from kvql_server.executor import rules
 from kvql_server.executor.locking.write_block import Hold
 from kvql_server.request import running_request
 from kvql_server.serving import running
+from kvql_server.statements.keys import ERRORS_MAX
 from kvql_server.statements.prepared import plan_cache
 from kvql_server.statements.prepared.plan_cache import Statement
+from kvql_server.statements.write.put_decoding import Run
 from kvql_server.system.user_limits import Pace
 from kvql_server.transaction import Transaction
 from msgspec.structs import force_setattr
@@ -456,7 +458,7 @@ def test_a_rule_on_values_sees_every_execution_and_slows_down_nothing_else(start
 @one_of_each_port
 def test_a_rule_sees_no_values_unless_it_asks_for_them(start, refuse):
     seen = []
-    refuse(lambda statement: seen.append((statement.user, statement.namespace, statement.request)))
+    refuse(lambda statement: seen.append((statement.user, *statement.namespaces, statement.request)))
     store, client = start()
     store.configure(savepoints_max=REFUSING)
     client.execute("SELECT v FROM t WHERE id = 'secret' LIMIT 4711")
@@ -518,7 +520,7 @@ def test_a_rule_applies_to_explain_analyze(start, refuse):
 @pytest.mark.parametrize("path", [Path(Served, Postgres), Path(Served, Postgres, "SERIALIZABLE")], ids=str)
 def test_a_rule_sees_the_values_for_a_table_on_the_search_path(start, refuse):
     def has_secret(statement):
-        return statement.namespace == "shop.t" and b"secret" in statement.execution().request.SerializeToString()
+        return "shop.t" in statement.namespaces and b"secret" in statement.execution().request.SerializeToString()
 
     refuse(has_secret)
     store, client = start()
@@ -557,9 +559,19 @@ def test_a_rule_sees_the_keys_and_the_ttl_of_a_redis_command(start, refuse):
     assert client.get() == "old"
 
 
+@on_redis
+def test_a_redis_command_is_authorized_again_with_more_arguments(start, refuse):
+    refuse(lambda statement: len(statement.request.delete.keys) > 1)
+    store, client = start()
+    store.configure(savepoints_max=REFUSING)
+    for _ in range(WARM):
+        client.execute("DEL", "b")
+    assert is_denied(client.execute, "DEL", "b", "c")
+
+
 @on(lambda path: path.is_redis)
 def test_a_redis_command_is_authorized_again_in_another_namespace(start, refuse):
-    refuse(lambda statement: statement.writes and statement.namespace == "other")
+    refuse(lambda statement: "other" in statement.targets)
     store, client = start()
     store.admin.executescript("CREATE NAMESPACE other; GRANT WRITE ON NAMESPACE other TO ann")
     store.configure(savepoints_max=REFUSING)
@@ -569,6 +581,43 @@ def test_a_redis_command_is_authorized_again_in_another_namespace(start, refuse)
     client.execute("SELECT", "main")
     client.set("new")
     assert client.get() == "new"
+
+
+@on_redis
+@pytest.mark.parametrize("command", ["MOVE a 1", "COPY a b DB 1", "FLUSHALL"])
+def test_a_rule_sees_each_database_that_a_redis_command_changes(start, refuse, command):
+    refuse(lambda statement: "db1" in statement.targets)
+    store, client = start()
+    store.admin.executescript("CREATE NAMESPACE db1; GRANT WRITE ON NAMESPACE db1 TO ann")
+    store.configure(savepoints_max=REFUSING)
+    assert is_denied(client.execute, *command.split())
+    assert client.get() == "old"
+    store.configure(savepoints_max=100)
+    assert client.execute(*command.split())
+
+
+@on(lambda path: path.client in (Client, Postgres) and path.isolation != "READ COMMITTED")
+def test_a_rule_sees_the_tables_behind_a_view_that_is_replaced(start, path, refuse):
+    refuse(lambda statement: "other" in statement.namespaces and statement.command == "select")
+    store, client = start()
+    store.admin.executescript("CREATE TABLE other (id text PRIMARY KEY, v text); CREATE VIEW shown AS SELECT * FROM t")
+    if path.store is Served:
+        store.admin.execute("GRANT READ ON NAMESPACE * TO ann")
+    store.configure(savepoints_max=REFUSING)
+    client.READ = "SELECT v FROM shown WHERE id = ?"
+    assert [client.get() for _ in range(WARM)] == ["old"] * WARM
+    store.admin.execute("CREATE OR REPLACE VIEW shown AS SELECT * FROM other")
+    assert is_denied(client.get)
+
+
+@in_transactions
+def test_a_reloaded_rule_applies_to_begin(start, refuse):
+    refuse(lambda statement: statement.command == "transaction")
+    store, client = start()
+    store.configure(savepoints_max=REFUSING)
+    assert all(is_denied(client.get) for _ in range(3))  # the PostgreSQL port begins with the first statement
+    store.configure(savepoints_max=100)
+    assert client.get() == "old"
 
 
 @on_redis
@@ -821,6 +870,19 @@ def test_a_transaction_that_runs_statements_is_not_idle(start):
 # ── metrics, the audit log and the history ────────────────────────────────────────────────────────────────────────
 
 
+def denials_in(caplog) -> list[dict]:
+    return [one.fields for one in caplog.records if one.name == "kvql.audit" and one.fields["result"] == "denied"]
+
+
+@on_redis
+def test_each_redis_command_of_a_pipeline_is_counted(start):
+    store, client = start()
+    timers = store.executor.sessions.figures.statements
+    before = sum(timer.succeeded for timer in timers.values())
+    client.connection.ask(*[["INCR", "n"], ["SET", "a", "1"], ["GET", "a"]] * 4)
+    assert sum(timer.succeeded for timer in timers.values()) - before == 12
+
+
 @on_every_path
 def test_each_statement_is_counted_once(start, path):
     store, client = start()
@@ -908,14 +970,78 @@ def test_each_denial_in_a_batch_is_audited(start, caplog):
 
 
 @pytest.mark.parametrize("path", [Path(Served, Client)], ids=str)
-def test_a_rule_sees_the_first_table_of_a_join(start, refuse):
-    refuse(lambda statement: statement.namespace == "other")
+@pytest.mark.parametrize("kind", ["run", "parts", "transactions", "get"])
+def test_denials_after_the_first_errors_of_a_batch_are_audited(start, caplog, monkeypatch, kind):
+    store, _ = start()
+    store.admin.executescript(
+        "CREATE NAMESPACE shared; GRANT WRITE ON NAMESPACE shared WHERE KEY LIKE 'a%' TO ann; USE shared; PUT a 1"
+    )
+    # The first keys fail too, because PUT finds that they exist, or because GET finds that they don't.
+    keys = ["a_missing" if kind == "get" else "a"] * (ERRORS_MAX - 2) + ["b"] * 9 + ["a"]
+    request = pb.Request(lane=1, namespace="shared")
+    if kind == "get":
+        request.get.MergeFrom(pb.GetCommand(keys=keys, each=True))
+    else:
+        request.write.MergeFrom(pb.WriteCommand(mode=pb.WRITE_MODE_PUT, keys=keys, each=True))
+        encode_values([1] * len(keys), request.write.values)
+    if kind == "transactions":
+        request.idempotency_key = b"0123456789abcdef"
+    elif kind == "parts":
+        request.MergeFrom(pb.Request(repeat_key=b"0123456789abcdef", repeat_sequence=1))
+        monkeypatch.setattr(Run, "at_once", 5)
+
+    async def send():
+        stream = store.here.stub.Session(metadata=await metadata_of(store.here.stub, "ann"))
+        await stream.write(pb.ClientBatch(requests=[request]))
+        await stream.read()
+        stream.cancel()
+
+    with caplog.at_level(logging.INFO, "kvql.audit"):
+        in_loop(send())
+    assert [(one["what"], one.get("detail")) for one in denials_in(caplog)] == [
+        ("shared", None), ("shared", None), ("shared", "7 more in this batch")
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize("path", [Path(Served, Postgres)], ids=str)
+def test_a_statement_that_cannot_be_described_is_counted(start):
     store, client = start()
-    store.admin.execute("CREATE TABLE other (id text PRIMARY KEY)")
-    store.admin.execute("GRANT READ ON NAMESPACE other TO ann")
-    client.execute("SELECT * FROM other JOIN t USING (id)")
+    assert client.connection.pgconn.prepare(b"s", b"SELECT missing FROM t").error_message
+    assert store.executor.sessions.figures.failures == {("describe", errors.UNKNOWN_COLUMN): 1}
+
+
+@on_redis
+def test_each_refused_redis_command_of_a_pipeline_is_audited(start, refuse, caplog):
+    refuse(lambda statement: statement.redis_command == "STRLEN")
+    store, client = start()
     store.configure(savepoints_max=REFUSING)
-    assert is_denied(client.execute, "SELECT * FROM other JOIN t USING (id)")
+    with caplog.at_level(logging.INFO, "kvql.audit"):
+        replies = client.connection.ask(["STRLEN", "a"], ["GET", "a"], ["STRLEN", "a"])
+    assert [kind for kind, _ in replies] == ["-", "$", "-"]
+    assert [one["what"] for one in denials_in(caplog)] == ["main", "main"]
+
+
+@on(lambda path: path.store is Served and not path.isolation and path.client is not Bulk)
+def test_a_commit_with_an_unknown_outcome_is_counted_and_reported(start, monkeypatch):
+    store, client = start()
+    pipeline = store.executor.pipeline
+    assert pipeline.on_unknown_outcome == store.here.service.fail
+    causes = []
+    monkeypatch.setattr(pipeline, "on_unknown_outcome", causes.append)
+    monkeypatch.setattr(pipeline, "commit", AsyncMock(side_effect=errors.error(errors.OUTCOME_UNKNOWN, "in doubt")))
+    refusal(client.set, "new")
+    assert causes == ["in doubt"]
+    assert [sqlstate for _, sqlstate in store.executor.sessions.figures.failures] == [errors.OUTCOME_UNKNOWN]
+
+
+@pytest.mark.parametrize("path", [Path(Served, Client)], ids=str)
+def test_a_server_keeps_totals_and_reloads_the_limit_for_slow_statements(start, caplog):
+    store, client = start()
+    assert store.executor.sessions.figures.totals.by_shape
+    force_setattr(store.executor.settings, "slow_statement_s", 1e-9)
+    running._pass_on(store.executor.settings, store.executor)
+    client.get()
+    assert "kvql.slow" in [one.name for one in caplog.records]
 
 
 @on_redis

@@ -1,0 +1,1 @@
+from tests.server.executor.stages import stages as stages
