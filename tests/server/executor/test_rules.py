@@ -64,6 +64,7 @@ async def test_only_the_execution_has_the_values(stages):
         ("SELECT * FROM HISTORY OF a", "a", ""),
         ("SELECT * FROM MEMBERS OF a", "a", ""),
         ("SELECT * FROM w", "w v a b", ""),
+        ("SELECT * FROM w, v, a", "w v a b", ""),
         ("SELECT * FROM m", "m", ""),
         ("INSERT INTO b SELECT * FROM v", "b v a", "b"),
         ("DELETE FROM v", "v a", "v a"),

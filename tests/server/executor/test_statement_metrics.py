@@ -95,9 +95,9 @@ def test_a_statement_is_slow_above_the_limit(stages, finish, limit_s, took_s, is
 
 def test_the_limit_applies_from_the_start(stages, finish):
     stages.pipeline.meter = statement_metrics.Meter(stages.figures, 0.5)
-    finish(pb.Request(namespace="db1"))
+    finish(pb.Request(namespace="n" * 100), took_s=1.23456)
     [entry] = stages.logged("kvql.slow")
-    assert (entry["shape"], entry["namespace"]) == ("redis", "db1")
+    assert (entry["shape"], entry["namespace"], entry["seconds"]) == ("redis", "n" * 64, 1.235)
 
 
 @pytest.mark.parametrize(

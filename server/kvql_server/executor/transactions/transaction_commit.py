@@ -69,7 +69,7 @@ class TransactionCommit:
             self.key.remember(transaction, self._result)
         work.check()
         work.is_interruptible = False
-        if not (self._has_writes or writes):
+        if not writes:
             return None
         self._commit = transaction.new_commit(at_once=self._at_once and not work.yields)
         if transaction.has_built_indexes:

@@ -169,6 +169,13 @@ async def test_a_write_that_may_be_too_large_needs_a_transaction(stages, store, 
     await store.commit(writes, has_locks=False)
 
 
+async def test_a_short_write_is_not_measured_against_a_high_limit(stages, store, monkeypatch):
+    monkeypatch.setattr(commit_admission, "pair_bytes", lambda *_: 1 << 40)
+    stages.configure(statement_bytes_max=32 << 20)
+    await store.commit(WRITES, has_locks=False)
+    assert store.steps == ["fetch", "commit"]
+
+
 # ── the hold and locks ────────────────────────────────────────────────────────────────────────────────────────────
 
 

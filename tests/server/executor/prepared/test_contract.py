@@ -265,6 +265,15 @@ def test_a_read_only_transaction_cannot_write(start):
     assert refusal(client.write, "new") == "25006"
 
 
+@on(lambda path: path.isolation and path.client.namespace == "t")
+def test_a_read_only_transaction_refuses_a_prepared_write_that_matches_no_row(start):
+    store, client = start()
+    store.admin.execute("DELETE FROM t WHERE id = 'a'")
+    client.set("new")
+    client.begin(" READ ONLY")
+    assert refusal(client.write, "new") == "25006"
+
+
 @on(lambda path: path.isolation == "SERIALIZABLE" and path.client.namespace == "t")
 def test_a_read_only_transaction_can_write_only_to_temporary_tables(start):
     _, client = start()
