@@ -344,18 +344,19 @@ def test_only_an_unknown_outcome_stops_the_server(stages, cause, reported):
 
 
 @pytest.mark.parametrize("error", [None, denial()])
-async def test_a_streamed_query_is_finished_after_its_last_row(stages, error):
+async def test_a_streamed_query_is_finished_after_its_last_row(stages, monkeypatch, error):
     stages.pipeline.meter.add_up()
     call = stages.call("SELECT * FROM t")
     call.work.fingerprint = b"query"
     result = Result(rows=pages(error))
-    stages.pipeline.finish(call, "select", monotonic() - 100, result)
+    stages.pipeline.finish(call, "select", 20.0, result)
     assert not stages.figures.statements
     call.work.fingerprint = b"the next statement of a script"
+    monkeypatch.setattr(statement_metrics, "monotonic", lambda: 120.0)
     await read(result.rows)
     timer = stages.figures.statements["select"]
     assert (sum(timer.counts), timer.succeeded) == (1, error is None)
-    assert 100 <= timer.sum_s < 1000
+    assert timer.sum_s == 100
     assert stages.figures.failures.total() == (error is not None)
     assert stages.audited() == ([("select", "denied", "t")] if error else [])
     assert list(stages.figures.totals.by_key) == [("ann", hash(b"query"))]
