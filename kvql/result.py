@@ -111,6 +111,7 @@ class Result(Struct):
     ``changes`` counts the changed pairs in each table, cascades included. ``committed`` is the revision of the last
     commit that the statement made, or 0. ``of_tables`` means that USE or a write in SQL form concerned only tables,
     so that its pairs are rows. ``last_id`` is the integer primary key of the last row that an INSERT wrote.
+    ``is_secret`` means that the statement used a secret namespace, and is only known after the last row.
 
     For several statements in one message, ``completed`` and ``failed`` count them, and ``errors`` contains their
     errors. ``revisions`` are the numbers of the commits that they made, in order, if these are known. ``denied``
@@ -132,3 +133,4 @@ class Result(Struct):
     of_tables: bool = False
     last_id: int | None = None
     denied: int = 0
+    is_secret: bool = False

@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import importlib
 import os
-import shutil
+import stat
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -25,6 +25,7 @@ from kvql.support.visible import safe_data
 PACKINGS: Final = {".gz": "gzip", ".bz2": "bz2", ".xz": "lzma"}
 _OTHER_DATA: Final = (".md", ".markdown", ".table", ".vertical")
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+_PRIVATE: Final = 0o600
 
 
 def _descriptor_of(path: str) -> int | None:
@@ -45,6 +46,21 @@ def _configures_shell(path: str) -> bool:
     return PurePath(path.casefold()).parts[-2:] == ("kvql", "config.toml")
 
 
+def _create(path: str, mode: int) -> None:
+    os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode))
+
+
+def _final_mode(path: str, unused_path: str) -> int:
+    """Return the mode of the file at ``path``, or else the mode that a new file would get in its folder."""
+    with suppress(FileNotFoundError):
+        return stat.S_IMODE(os.stat(path).st_mode)
+    # Reading the umask would change it for all threads, so create an empty file to see its effect.
+    _create(unused_path, 0o666)
+    mode = stat.S_IMODE(os.stat(unused_path).st_mode)
+    os.unlink(unused_path)
+    return mode
+
+
 class Destination:
     """The place that an EXPORT names."""
 
@@ -61,6 +77,8 @@ class Destination:
         self._is_stream = self.is_pipe or self._descriptor is not None
         self.folder = None if self._is_stream else os.path.dirname(self._real)
         """The folder for temporary files, or None for that of the system."""
+        self.is_private = False
+        """Whether only its owner may read the file. You can set this until the draft is complete."""
 
     def check_is_data(self, form: str) -> None:
         """Raise 42501 if a statement that is confined to a folder would write a file that can run programs."""
@@ -87,7 +105,8 @@ class Destination:
     def draft(self, *, is_text: bool) -> Iterator[str]:
         """Yield the path of a regular file. If the block succeeds, its content goes to the destination.
 
-        A symbolic link stays, and the file to which it leads is replaced. The new file has the mode of the old one.
+        A symbolic link stays, and the file to which it leads is replaced. The new file has the mode of the old one,
+        unless it is private.
         """
         try:
             with ExitStack() as ending:
@@ -114,11 +133,12 @@ class Destination:
         with suppress(FileNotFoundError):
             os.unlink(part)  # it may be a link to another file
         try:
-            os.close(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if self.replaces else 0o666))
+            mode = _final_mode(self._real, part)
+            _create(part, _PRIVATE)  # it may turn out to contain secrets
             yield part
-            if self.replaces:
-                with suppress(FileNotFoundError):
-                    shutil.copymode(self._real, part)
+            if not self.is_private:
+                with suppress(PermissionError):  # some file systems, such as FAT, have no modes
+                    os.chmod(part, mode)
             os.replace(part, self._real)
         except BaseException:
             with suppress(OSError):

@@ -22,6 +22,7 @@ from kvql.files.results import DIALECTS, text_file
 from kvql.files.spool import Batch, Spool, batches
 from kvql.files.writers import bare
 from kvql.language.names import KEY, VALUE, counted, listed, part, short, sql_table
+from kvql.language.namespace_options import SECRET
 from kvql.result import Notice, Result, ResultColumn
 from kvql.values import Type, dates
 
@@ -62,6 +63,7 @@ def export_file(host: Host, statement: ast.Export, source: str | None) -> Report
     with destination.draft(is_text=form not in results.BINARY) as path:
         work = _Export(host, statement, source, form, chosen)
         work.write(path, destination)
+        destination.is_private = work.is_secret
         if statement.query is None and any(one.sqlstate == errors.SUMMARY for one in work.notices):
             raise _without_members(form)
         if not work.count and statement.query is None:
@@ -150,6 +152,7 @@ class _Export:
                 from kvql.files.definitions import header, reading
 
                 self._header, self._left_out = header.write(reading.show(host.session, name, self._description))
+        self.is_secret = SECRET in self._description.options
         self.has_rows = statement.query is not None or bool(self._description.fields)
         fields = self._description.fields.items()
         has_dates = form != formats.KVQL
@@ -216,6 +219,7 @@ class _Export:
         try:
             yield (result := session.run(query, source=source))
             self.notices[:0] = result.notices
+            self.is_secret |= result.is_secret
         finally:
             session.tells_expiry = told
             session.exports = False

@@ -37,9 +37,13 @@ class Rejected:
     """A file with an object for each rejected row, as JSON Lines. It is created for the first one. Without a ``path``,
     the rows are only counted."""
 
-    def __init__(self, path: str | None, *, appends: bool = False) -> None:
-        """With ``appends``, keep the rows that an earlier part of the same import has rejected."""
+    def __init__(self, path: str | None, *, appends: bool = False, is_private: bool = False) -> None:
+        """With ``appends``, keep the rows that an earlier part of the same import has rejected.
+
+        With ``is_private``, only its owner can read the file.
+        """
         self.path = path
+        self._mode = 0o600 if is_private else 0o666
         self._appends = appends
         self.count = 0
         self.first: tuple[Origin, Error] | None = None
@@ -85,7 +89,7 @@ class Rejected:
                     flags = os.O_WRONLY | os.O_APPEND
                 else:
                     os.unlink(path)  # it may be a link to another file
-            number = os.open(path, flags, 0o666)
+            number = os.open(path, flags, self._mode)
         except OSError:  # the folder of the data may be read-only
             number, self.path = tempfile.mkstemp(".rejected.jsonl", "kvql-")
         self._file = os.fdopen(number, "w", encoding="utf-8", errors="backslashreplace")

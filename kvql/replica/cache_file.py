@@ -59,14 +59,17 @@ class Saved(NamedTuple):
     now_us: float
 
 
+class UnusableCache(Exception):
+    """Raised if a replica can't start from its file. The message continues a sentence that names the file."""
+
+
 class CacheFile:
-    """The file for one user and namespace on one server. It only holds the keys that start with ``prefix``."""
+    """The file for one user, namespace and key prefix on one server."""
 
     def __init__(self, path: str, access: Access, namespace: str, prefix: str = "") -> None:
         self.path: Final = path
         self.columns: list[Any] = []
         """The columns of the table, which a dict with ``type=`` needs before it can decode a row."""
-        self._prefix = prefix
         self._access = access
         addresses = sorted({address for place in access.places for address in place.addresses})
         self._origin = _digest(msgspec.msgpack.encode([addresses, access.user, namespace, prefix]))
@@ -89,11 +92,10 @@ class CacheFile:
         hint = "choose a new file for the cache, such as settings.cache"
         raise errors.error(errors.INVALID, f"{self.path} exists, and is not a replica's cache file", hint=hint)
 
-    def _read(self, size: int = -1, *, is_trusted: bool = False) -> bytes:
+    def _read(self, size: int, *, is_trusted: bool = False) -> bytes:
         """Return the start of the file, or nothing if it is missing or somebody else could have written it."""
         with suppress(OSError), open(self.path, "rb") as file:
-            status = os.fstat(file.fileno())
-            if is_trusted or os.name != "posix" or (status.st_uid == os.geteuid() and not status.st_mode & 0o022):
+            if is_trusted or _is_own(os.fstat(file.fileno())):
                 return file.read(size)
         return b""
 
@@ -101,23 +103,33 @@ class CacheFile:
         """Return whether there is a file for this target and user."""
         return self._read(_HEADER_BYTES).startswith(_SIGNATURE + self._origin)
 
-    def load(self) -> Saved | None:
-        """Return the saved state, or None if the file is missing or damaged, or belongs to another target or user."""
+    def load(self) -> Saved:
+        """Return the saved state. Raises ``UnusableCache``."""
         try:
-            # Read the time first, so that a file that is replaced meanwhile can only seem older than it is. If the time
-            # is in the future, the clock has been set back, and the file may be at least that old.
-            confirmed_s = os.stat(self.path).st_mtime
-            age_s = abs(time.time() - confirmed_s)
-            data = self._read()
-            if not data.startswith(_SIGNATURE + self._origin):
-                return None
+            with open(self.path, "rb") as file:
+                status = os.fstat(file.fileno())
+                data = file.read()
+        except FileNotFoundError:
+            raise UnusableCache("does not exist") from None
+        except OSError as e:
+            raise UnusableCache(f"cannot be read ({e.strerror})") from None
+        if not _is_own(status):
+            raise UnusableCache("could have been written by another user of this machine")
+        if len(data) < _HEADER_BYTES or not data.startswith(_SIGNATURE):
+            raise UnusableCache("is damaged")
+        if not data.startswith(_SIGNATURE + self._origin):
+            raise UnusableCache("was saved for a different server, user, namespace or prefix")
+        try:
             body = msgspec.msgpack.decode(data[_HEADER_BYTES:], type=_Body)
             if _digest(bytes(body.content)) != data[_HEADER_BYTES - _DIGEST_BYTES : _HEADER_BYTES]:
-                return None
+                raise UnusableCache("is damaged")
             content = msgspec.msgpack.decode(body.content, type=_Content)
             values = decode_values(pb.Values.FromString(content.values), intervals=True, trusted=True)
-        except (OSError, msgspec.MsgspecError, DecodeError):
-            return None
+        except (msgspec.MsgspecError, DecodeError):
+            raise UnusableCache("is damaged") from None
+        confirmed_s = status.st_mtime
+        # If the time is in the future, the clock has been set back, and the file may be at least that old.
+        age_s = abs(time.time() - confirmed_s)
         self.columns = content.columns
         pairs = map(Pair, values, content.are_json, content.sizes, content.expiry_times)
         now_us = (confirmed_s + age_s) * 1_000_000 + body.clock_offset_us
@@ -125,7 +137,7 @@ class CacheFile:
 
     def save(self, state: Saved) -> None:
         """Replace the file atomically. Raises ``OSError``."""
-        keys = sorted(key for key in state.pairs if key.startswith(self._prefix))
+        keys = sorted(state.pairs)
         pairs = [state.pairs[key] for key in keys]
         content = msgspec.msgpack.encode(
             _Content(
@@ -169,6 +181,11 @@ class CacheFile:
         if self._read(len(start)) == start:
             with suppress(OSError):
                 os.unlink(self.path)
+
+
+def _is_own(status: os.stat_result) -> bool:
+    """Return whether only this user can have written a file."""
+    return os.name != "posix" or (status.st_uid == os.geteuid() and not status.st_mode & 0o022)
 
 
 def _digest(data: bytes) -> bytes:

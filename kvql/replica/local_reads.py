@@ -22,7 +22,7 @@ from kvql.errors import Error, ReplicaWarning
 from kvql.hosts import process
 from kvql.hosts.process import SAME
 from kvql.replica import threads
-from kvql.replica.cache_file import CacheFile, Saved
+from kvql.replica.cache_file import CacheFile, Saved, UnusableCache
 from kvql.replica.copies import Copy, Full, Memory, ServerClock
 from kvql.replica.feed import Feed
 from kvql.replica.listeners import LOG, Listeners
@@ -59,9 +59,11 @@ _CHEAP_SAVE_S: Final = 0.02
 class Replica:
     """The copy of one namespace, and its state. Methods that read return None if the server must answer instead."""
 
-    def __init__(self, access: Access, namespace: str, options: Options, cached_prefix: str = "") -> None:
+    def __init__(self, access: Access, namespace: str, options: Options, prefix: str = "") -> None:
+        """With ``prefix``, the server only sends the keys that start with it, and all others seem to be missing."""
+        self._prefix = prefix
         self._access = access
-        self._file = None if options.cache is None else CacheFile(options.cache, access, namespace, cached_prefix)
+        self._file = None if options.cache is None else CacheFile(options.cache, access, namespace, prefix)
         self._is_unsaved = False
         """Whether the copy has changed since it was saved in the cache file."""
         self._save_at_s = 0.0
@@ -104,7 +106,8 @@ class Replica:
         self.lock = self._copy.lock = threading.RLock()
         self._changed = threading.Condition(self.lock)
         report_s = min(_REPORT_S, self.options.max_stale_s / 4)
-        command = pb.WatchCommand(replica=True, end_on_grant=True, progress_ms=math.ceil(report_s * 1000))
+        progress_ms = math.ceil(report_s * 1000)
+        command = pb.WatchCommand(replica=True, end_on_grant=True, progress_ms=progress_ms, prefix=self._prefix)
         self._feed = Feed(self._namespace, self._copy, self._clock, command)
         self._task: asyncio.Task[Any] | None = None
         self._wake = asyncio.Event()
@@ -348,9 +351,13 @@ class Replica:
                 return
             outage = self._outage or errors.error(errors.CONNECTION_LOST, "the server is not responding")
             error = copy.copy(outage)
-            saved = self._file.load() if self._file is not None and self._copy.is_loading else None
-            if saved is None:
+            if self._file is None or not self._copy.is_loading:
                 raise error
+            try:
+                saved = self._file.load()
+            except UnusableCache as problem:
+                error.hint = f"the cache file {self.options.cache} {problem}, so the server is needed to start"
+                raise error from None
             if saved.age_s > self.options.max_stale_s:
                 error.hint = (
                     f"the cache file {self.options.cache} is {saved.age_s:.1f} s old, "

@@ -261,6 +261,7 @@ def finish(result: Result, done: pb.Done) -> None:
     result.row_count = done.row_count
     result.revision = done.revision
     result.committed = done.committed
+    result.is_secret = done.is_secret
     result.of_tables = done.of_tables
     if result.of_tables and done.HasField("last_id"):
         result.last_id = done.last_id

@@ -1684,7 +1684,7 @@ Global___HasCommand: _TypeAlias = HasCommand  # noqa: Y015
 
 @_typing.final
 class DeleteCommand(_message.Message):
-    """DELETE: remove the pairs and return them. If one does not exist, remove none."""
+    """DELETE: remove the pairs and return them, unless the namespace is secret. If one does not exist, remove none."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -4544,6 +4544,7 @@ class WatchCommand(_message.Message):
     END_ON_GRANT_FIELD_NUMBER: _builtins.int
     REPLICA_FIELD_NUMBER: _builtins.int
     MEMBERS_FIELD_NUMBER: _builtins.int
+    PREFIX_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """Empty for the namespace in use."""
     initial: _builtins.bool
@@ -4584,6 +4585,8 @@ class WatchCommand(_message.Message):
     further columns `member`, `score` and `cursor`. In a position, `cursor` takes the place of the key. It cannot be
     combined with `whole` or `replica`.
     """
+    prefix: _builtins.str
+    """With `replica`: only send the pairs whose keys start with this string."""
     @_builtins.property
     def where(self) -> Global___Expression: ...
     def __init__(
@@ -4601,10 +4604,11 @@ class WatchCommand(_message.Message):
         end_on_grant: _builtins.bool = ...,
         replica: _builtins.bool = ...,
         members: _builtins.bool = ...,
+        prefix: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_from_revision", b"_from_revision", "from_revision", b"from_revision", "where", b"where"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_from_revision", b"_from_revision", "after_key", b"after_key", "end_on_grant", b"end_on_grant", "from_revision", b"from_revision", "initial", b"initial", "members", b"members", "namespace", b"namespace", "progress_ms", b"progress_ms", "replica", b"replica", "since", b"since", "store", b"store", "where", b"where", "whole", b"whole"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_from_revision", b"_from_revision", "after_key", b"after_key", "end_on_grant", b"end_on_grant", "from_revision", b"from_revision", "initial", b"initial", "members", b"members", "namespace", b"namespace", "prefix", b"prefix", "progress_ms", b"progress_ms", "replica", b"replica", "since", b"since", "store", b"store", "where", b"where", "whole", b"whole"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__from_revision: _TypeAlias = _typing.Literal["from_revision"]  # noqa: Y015
     _WhichOneofArgType__from_revision: _TypeAlias = _typing.Literal["_from_revision", b"_from_revision"]  # noqa: Y015
@@ -5250,6 +5254,7 @@ class Done(_message.Message):
     COMMITTED_FIELD_NUMBER: _builtins.int
     OF_TABLES_FIELD_NUMBER: _builtins.int
     LAST_ID_FIELD_NUMBER: _builtins.int
+    IS_SECRET_FIELD_NUMBER: _builtins.int
     row_count: _builtins.int
     """Number of pairs changed, or of rows returned; -1 for statements that do neither."""
     revision: _builtins.int
@@ -5269,6 +5274,8 @@ class Done(_message.Message):
     """True if a SQL write affected only tables with declared columns, so a client can report "rows" rather than "pairs"."""
     last_id: _builtins.int
     """For an INSERT into a table whose primary key is one integer column: the key of the last row that it wrote."""
+    is_secret: _builtins.bool
+    """The statement used a secret namespace, so a file with its rows must only be readable by its owner."""
     @_builtins.property
     def notices(self) -> _containers.RepeatedCompositeFieldContainer[Global___Notice]: ...
     @_builtins.property
@@ -5302,10 +5309,11 @@ class Done(_message.Message):
         committed: _builtins.int = ...,
         of_tables: _builtins.bool = ...,
         last_id: _builtins.int | None = ...,
+        is_secret: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_last_id", b"_last_id", "last_id", b"last_id"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last_id", b"_last_id", "changes", b"changes", "committed", b"committed", "completed", b"completed", "errors", b"errors", "failed", b"failed", "last_id", b"last_id", "namespace", b"namespace", "notices", b"notices", "of_tables", b"of_tables", "revision", b"revision", "revisions", b"revisions", "row_count", b"row_count", "transaction", b"transaction"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last_id", b"_last_id", "changes", b"changes", "committed", b"committed", "completed", b"completed", "errors", b"errors", "failed", b"failed", "is_secret", b"is_secret", "last_id", b"last_id", "namespace", b"namespace", "notices", b"notices", "of_tables", b"of_tables", "revision", b"revision", "revisions", b"revisions", "row_count", b"row_count", "transaction", b"transaction"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__last_id: _TypeAlias = _typing.Literal["last_id"]  # noqa: Y015
     _WhichOneofArgType__last_id: _TypeAlias = _typing.Literal["_last_id", b"_last_id"]  # noqa: Y015

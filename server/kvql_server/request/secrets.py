@@ -98,6 +98,7 @@ def censor_result(transaction: Transaction, call: Call, result: Result) -> None:
     used = _in_use(transaction, call)
     if not used:
         return
+    result.is_secret = True
     command = call.request.WhichOneof("command")
     rows = result.rows
     for error in result.errors:

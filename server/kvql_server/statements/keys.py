@@ -190,10 +190,8 @@ async def has(transaction: Transaction, call: Call) -> Result:
 
 async def delete(transaction: Transaction, call: Call) -> Result:
     """Carry out ``DELETE k, …``: delete the pairs and return them. Every key must exist when it is deleted, so it is an
-    error to name a key twice."""
-    namespace, _, keys = await _opened(transaction, call, call.request.delete.keys, writes=True)
-    if transaction.names.secrets:
-        transaction.names.note_secret_reads(namespace, keys)
+    error to name a key twice. A secret namespace only returns the count, because nobody has asked for the values."""
+    namespace, record, keys = await _opened(transaction, call, call.request.delete.keys, writes=True)
     if transaction.digest is not None:
         transaction.digest.add_keys(transaction.storage(namespace), returned_fields(call), keys)
     # an ordinary commit holds the old values anyway, and a block cannot renew a snapshot that a result reads
@@ -222,6 +220,8 @@ async def delete(transaction: Transaction, call: Call) -> Result:
         call.work.lengthen()
         transaction.writes.weigh_removed(transaction.storage(namespace), returned.dropped_bytes, by_scan=True)
         await transaction.writing.spill_ahead(0, call.work)
+    if record.is_secret:
+        return Result(row_count=len(keys))
     return Result(columns_of(call), await returned.rows(partial(rows_of, call), commits=True), len(keys))
 
 

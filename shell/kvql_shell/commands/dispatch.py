@@ -366,7 +366,7 @@ class Shell:
         path = self._file_to_write(name)
         if not path:
             return
-        self._file = result_file.opened(path, self.output, stays_open=True)
+        self._file = result_file.opened(path, self.output, self.session.client, stays_open=True)
         self.say(f"writing results to {path} in {self._file.form} format; type \\o to stop")
 
     def _file_to_write(self, name: str) -> str:
@@ -458,7 +458,7 @@ class Shell:
     def _last(self, argument: str) -> None:
         from kvql_shell.commands.last import last
 
-        last(self.output, argument, self._file_to_write)
+        last(self.session.client, self.output, argument, self._file_to_write)
 
     def _expanded(self, _: str) -> None:
         vertical = self.output.form is Format.VERTICAL

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TextIO, cast
 
+from kvql.client import Client
 from kvql.language.names import KEY, VALUE, counted
 from kvql_shell.arguments import format_named
 from kvql_shell.commands import result_file
@@ -17,7 +18,7 @@ from kvql_shell.render import PEOPLE, Format, Row, terminal_text, write_rows
 from kvql_shell.render.screen_excerpt import Excerpt, write_whole
 
 
-def last(output: Output, argument: str, file_to_write: Callable[[str], str]) -> None:
+def last(client: Client, output: Output, argument: str, file_to_write: Callable[[str], str]) -> None:
     """Carry out ``\\last [FORMAT] [> FILE]``.
 
     ``file_to_write`` returns the path of a file, or an empty string if the user does not want to replace it.
@@ -41,7 +42,7 @@ def last(output: Output, argument: str, file_to_write: Callable[[str], str]) -> 
         kept = f"only the first {len(recent.kept):,} rows of the last result are kept"
         raise Misuse(f"{kept}; to write them all, run \\o {file}, then rerun the statement")
     if path := file_to_write(file):
-        saved = result_file.opened(path, output)
+        saved = result_file.opened(path, output, client)
         try:
             with saved.out:
                 write_rows(

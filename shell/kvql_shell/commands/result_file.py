@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import io
+import os
 from dataclasses import replace
 from importlib import import_module
 from pathlib import PurePath
-from typing import IO, Any, Final
+from typing import IO, TYPE_CHECKING, Any, Final
 
+from kvql.errors import Error
 from kvql.files import formats
 from kvql.files.destination import PACKINGS
 from kvql.files.writers.delimited import Formulas
+from kvql_shell import secrets
 from kvql_shell.display.output import Output
 from kvql_shell.exits import Misuse
 from kvql_shell.render import Format, Style
+
+if TYPE_CHECKING:
+    from kvql.client import Client
 
 _BY_ENDING: Final = {**{f".{form}": form for form in Format}, ".md": Format.MARKDOWN}
 
@@ -29,13 +35,14 @@ def format_of(path: str) -> Format | None:
     return _BY_ENDING.get(inner.suffix) or _BY_ENDING.get(f".{formats.by_ending(path)}")
 
 
-def opened(path: str, output: Output, *, stays_open: bool = False) -> Output:
+def opened(path: str, output: Output, client: Client, *, stays_open: bool = False) -> Output:
     """Create a file, and return an ``Output`` that writes results to it. Errors and messages stay on the terminal.
 
     The end of the name, such as ``.csv``, sets the format. Other files get the format that the terminal has.
+    If the user can read a secret namespace, any result may contain its values, so only the owner can read the file.
     """
     try:
-        file: Any = open(path, "wb")  # noqa: SIM115 - it is closed with the text
+        file: Any = open(path, "wb", opener=_open_privately if _may_read_secrets(client) else None)  # noqa: SIM115 - it is closed with the text
         if packing := PACKINGS.get(PurePath(path).suffix.lower()):
             file = _Packed(file, import_module(packing))
         if stays_open:  # the file must be valid before its first result, too
@@ -55,6 +62,19 @@ def opened(path: str, output: Output, *, stays_open: bool = False) -> Output:
         terminal=output,
         has_told_formulas=False,
     )
+
+
+def _may_read_secrets(client: Client) -> bool:
+    try:
+        return bool(secrets.namespaces(client))
+    except Error:
+        return True
+
+
+def _open_privately(path: str, flags: int) -> int:
+    if os.path.isfile(path):
+        os.chmod(path, 0o600)
+    return os.open(path, flags, 0o600)
 
 
 class _Packed(io.BufferedIOBase):

@@ -81,7 +81,7 @@ def _is_of_tables(statement: ast.Statement | None, result: Result) -> bool:
             return statement.table or bool(statement.fields)
         case ast.DropNamespace():
             return statement.table
-        case ast.DeleteKeys():  # it has no message, but its cascades are counted
+        case ast.DeleteKeys():  # its cascades are counted
             return result.of_tables
         case ast.Alter():  # only changes of columns are counted
             return True

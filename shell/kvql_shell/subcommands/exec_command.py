@@ -65,14 +65,13 @@ class _Replicated:
         if target.namespace is None:
             raise Misuse("the target has no namespace; add one to its URL, as in kvql://web@localhost:7443/shop")
         self.namespace = target.namespace
-        self._prefix = options.prefix
         self._password_file = options.password_file
         access.ask_for_password()
         self._login = access_of(
             target, user=access.user, password=access.password, ca=access.ca, insecure=access.plain_text, timeout=10
         )
         limits = checked_options(options.max_stale, MAX_BYTES, options.cache or True)
-        self._replica = Replica(self._login, self.namespace, limits, self._prefix)
+        self._replica = Replica(self._login, self.namespace, limits, options.prefix)
         self._version: tuple[int, int] | None = None
         try:
             self._replica.open()
@@ -84,6 +83,7 @@ class _Replicated:
         try:
             self._replica.count()  # any read reports an outage or a refusal
         except errors.Error as e:
+            self._version = None  # return the pairs after the recovery, even if they are the same
             if e.sqlstate == errors.LOGIN_FAILED and self._password_file and os.path.isfile(self._password_file):
                 self._login.password = config.password_file(self._password_file)  # it may have been rotated
             raise
@@ -95,8 +95,7 @@ class _Replicated:
             message = f"{self.namespace} cannot be replicated, so it doesn't support --restart or --cache"
             raise errors.error(errors.NOT_SUPPORTED, message)
         self._version = revision, restores
-        chosen = [(key, pair) for key, pair in pairs if key.startswith(self._prefix)]
-        return [(key, Json(pair.value) if pair.is_json else pair.value) for key, pair in chosen]
+        return [(key, Json(pair.value) if pair.is_json else pair.value) for key, pair in pairs]
 
     def close(self) -> None:
         from kvql.replica import threads

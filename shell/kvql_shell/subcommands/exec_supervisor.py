@@ -72,7 +72,8 @@ class Supervisor:
                 self._output.warning(f"{self._command[0]} keeps running with its current settings: {reason}")
             self._problem = problem
             return None
-        if environment is not None:
+        if environment is not None and self._problem:
+            self._output.info(f"NOTICE: the settings of {self._command[0]} are being updated again")
             self._problem = ""
         return environment
 

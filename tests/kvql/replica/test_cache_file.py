@@ -103,3 +103,23 @@ def test_refusals_and_wrong_paths(own: Server, tmp_path: Path) -> None:
     assert outcome(lambda: opened(own, "shop", replica=settings)).endswith("22023")
     assert settings.read_text() == "a: 1\n"
     assert outcome(lambda: opened(own, "shop", replica=tmp_path / "missing" / "shop.cache")).endswith("58P01")
+
+
+def test_an_unusable_file_is_explained(own: Server, tmp_path: Path) -> None:
+    file = tmp_path / "shop.cache"
+    opened(own, "shop", replica=file).close()
+    own.stop()
+
+    def hint(namespace: str = "shop") -> str:
+        with pytest.raises(kvql.OperationalError) as failure:
+            opened(own, namespace, replica=file)
+        return failure.value.hint
+
+    assert "was saved for a different server, user, namespace or prefix" in hint("other")
+    file.write_bytes(file.read_bytes()[:-40])
+    assert "is damaged" in hint()
+    if os.name == "posix":
+        file.chmod(0o666)
+        assert "could have been written by another user" in hint()
+    file.unlink()
+    assert f"{file} does not exist" in hint()

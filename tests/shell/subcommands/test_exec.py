@@ -157,3 +157,21 @@ def test_the_sql_compiler_is_not_imported(tmp_path: Path, options: list[str]) ->
     command = [sys.executable, "-X", "importtime", "-m", "kvql_shell.main", str(tmp_path / "store"), "exec", *options]
     done = subprocess.run([*command, "--", "true"], capture_output=True, text=True, check=True, timeout=WAIT_S)
     assert "kvql_server.sql.expressions" not in done.stderr
+
+
+@posix
+@pytest.mark.long
+@pytest.mark.parametrize("columns", ["", "(key text PRIMARY KEY, value text)"])
+def test_only_the_prefix_is_read(server: Server, tmp_path: Path, columns: str) -> None:
+    login = {"KVQL_URL": f"{server.url}/vault", "KVQL_CA": str(server.ca), "KVQL_PASSWORD": PASSWORD}
+    command = ["exec", "--prefix", "mail/", "--restart", "--cache", "mail.cache", "--", "sh", "-c", SERVICE]
+    with server.connect("vault") as admin:
+        admin.execute(f"CREATE {'TABLE' if columns else 'NAMESPACE'} vault {columns} WITH (secret = TRUE)")
+        admin.execute("INSERT INTO vault (key, value) VALUES ('mail/pool', 'a'), ('web/token', 'b')")
+        with supervised(tmp_path, *command, **login):
+            wait_for_log(tmp_path, "start a")
+            admin.execute("INSERT INTO vault (key, value) VALUES ('web/other', 'c')")
+            admin.execute("UPDATE vault SET value = 'd' WHERE key = 'mail/pool'")
+            wait_for_log(tmp_path, "start a", "stop a", "start d")
+    reads = "".join([line for line in server.logs[-1].read_text().splitlines() if "read_secret" in line])
+    assert "mail/pool" in reads and "web/" not in reads

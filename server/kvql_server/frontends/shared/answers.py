@@ -75,6 +75,8 @@ def fill_done(response: pb.Response, result: Result, row_count: int, transaction
     done.revision = result.revision
     if result.committed:
         done.committed = result.committed
+    if result.is_secret:
+        done.is_secret = True
     if result.of_tables:
         done.of_tables = True
     if result.last_id is not None:

@@ -70,7 +70,8 @@ async def watch(transaction: Transaction, call: Call) -> Result:
     position = _position(command, since, transaction, snapshot)
     call.work.saw(position.revision)
     condition.limit(reach)
-    size = call.engine.size(record.storage_of(namespace)) if command.replica and keys is None else (0, 0)
+    copies_everything = command.replica and keys is None and not command.prefix
+    size = call.engine.size(record.storage_of(namespace)) if copies_everything else (0, 0)
     start = Start(call.clock.statement_time(), transaction.revision, *size)
     if command.replica and keys is not None and condition.columns is None:
         start = start._replace(prefixes=tuple([prefix for prefix, _ in keys.ranges]))

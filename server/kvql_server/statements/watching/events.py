@@ -30,7 +30,7 @@ from kvql_server.request.running_request import Work
 from kvql_server.sql import expressions
 from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import Builder, Scope
-from kvql_server.sql.expressions.access_path import FULL, Path
+from kvql_server.sql.expressions.access_path import FULL, Path, prefix
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.runtime import time_of
@@ -177,8 +177,12 @@ def condition(call: Call, namespace: str, record: Namespace, where: pb.Expressio
     )
     builder.shows_notices = False
     if call.request.watch.replica:
-        made = Condition(builder, FULL, "", b"%d" % replicas.shape_of(namespace, record), call.request)
-        made.columns = replicas.named_columns(namespace, record, builder, made.more)
+        start = call.request.watch.prefix
+        asked = b"%d %s" % (replicas.shape_of(namespace, record), start.encode())
+        made = Condition(builder, FULL, "", asked, call.request)
+        made.columns = replicas.named_columns(namespace, record, builder, made.more, start)
+        if start and made.columns is None:
+            made.path = prefix(start, exact=True)
         return made
     if where is None:
         return Condition(builder, FULL, "", b"", call.request)

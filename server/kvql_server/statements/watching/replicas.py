@@ -53,9 +53,10 @@ def _has_unique_keys(record: Namespace) -> bool:
 
 
 class NamedColumns:
-    """Makes the events of a table that has a column ``key`` or ``value``."""
+    """Makes the events of a table that has a column ``key`` or ``value``, for the keys that start with ``prefix``."""
 
-    def __init__(self, builder: Builder, more: More) -> None:
+    def __init__(self, builder: Builder, more: More, prefix: str) -> None:
+        self._prefix = prefix
         self._more = more
         scope = builder.scope
         items = [builder.column(scope.find((name,)), scope.columns, is_bare=True) for name in ("key", "value")]
@@ -63,7 +64,9 @@ class NamedColumns:
 
     def initial(self, page: Page, revision: int) -> list[Row]:
         pairs = zip(self._read(page), page.entries, strict=True)
-        return [("INITIAL", revision, key, None, value, None, *self._more(entry)) for (key, value), entry in pairs]
+        return self._chosen(
+            [("INITIAL", revision, key, None, value, None, *self._more(entry)) for (key, value), entry in pairs]
+        )
 
     def changed(self, changes: Sequence[tuple[Commit, Change]]) -> list[Row]:
         """Return the events for changes of rows. A row that gets another key is removed under its old one."""
@@ -79,13 +82,16 @@ class NamedColumns:
             if key is not None:
                 event = "UPDATE" if key == old_key else "PUT"
                 out.append((event, commit.revision, key, None, value, None, *self._more(change.entry)))
-        return out
+        return self._chosen(out)
+
+    def _chosen(self, events: list[Row]) -> list[Row]:
+        return [event for event in events if event[2].startswith(self._prefix)] if self._prefix else events
 
     def _of(self, key: str, entry: Any) -> Row:
         return (None, None) if entry is None else self._read(Page([key], [entry]))[0]
 
 
-def named_columns(namespace: str, record: Namespace, builder: Builder, more: More) -> NamedColumns | None:
+def named_columns(namespace: str, record: Namespace, builder: Builder, more: More, prefix: str) -> NamedColumns | None:
     """Return None if no column hides a part of the pair. Raise 0A000 if the rows cannot be found by ``key``."""
     if not _has_unique_keys(record):
         raise errors.error(
@@ -93,4 +99,4 @@ def named_columns(namespace: str, record: Namespace, builder: Builder, more: Mor
             f'table {namespace} cannot be replicated, because its column "key" is not a unique text column',
             hint="declare the column as text PRIMARY KEY, or as text NOT NULL UNIQUE",
         )
-    return NamedColumns(builder, more) if _named_fields(record) else None
+    return NamedColumns(builder, more, prefix) if _named_fields(record) else None
