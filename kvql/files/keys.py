@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.files import encoded_exports
 from kvql.files.column_notices import ColumnNotice
 from kvql.files.hints import add_key, add_option
 from kvql.files.options import Options
@@ -88,8 +89,17 @@ class Keys:
     """Turns pages into pairs. The first rows decide where the keys come from."""
 
     def __init__(
-        self, key: ast.Expression | None, findings: Findings, declared: Sequence[str], options: Options
+        self,
+        key: ast.Expression | None,
+        findings: Findings,
+        declared: Sequence[str],
+        options: Options,
+        *,
+        decodes: bool = False,
     ) -> None:
+        """With ``decodes``, an export of Consul or etcd gives the pairs that it encodes, instead of its records."""
+        self._decodes = decodes and key is None and not declared and not options.generate_keys
+        self._exporter: str | None = None
         self._generates = options.generate_keys
         self._key, self._findings, self._declared = key, findings, declared
         self._places: dict[tuple[str, ...], _Place] | None = None
@@ -125,6 +135,13 @@ class Keys:
         """Decide by the first page where the keys come from."""
         self._is_pair = {*names} <= RESERVED
         self._places = {column.parts: _place(column, names) for column in found(self._key, ast.Column)}
+        self._exporter = encoded_exports.exporter_of(page) if self._decodes else None
+        if self._exporter is not None:
+            self._is_pair = True
+            self._column = _Place(KEY)
+            message = f"the file was exported by {self._exporter}, so its pairs were decoded from base64"
+            self._findings.note(f"{message}, and their metadata was skipped", "to keep the records, " + add_key(KEY))
+            return
         if isinstance(self._key, ast.Column):
             self._column = self._places[self._key.parts]
         elif self._key is None and self._findings.has_names and not self._generates:
@@ -160,6 +177,8 @@ class Keys:
         """Return the pairs of a page that is not empty, and its rows that give none."""
         if self._places is None:
             self.begin(page, page.names())
+        if self._exporter is not None:
+            return _without_errors(Pairs(*encoded_exports.pairs_of(page, self._exporter), page, range(len(page))))
         column, keys = self._column, None
         if column is not None:
             keys = column.read(page) if column.inside else page.keys(column.name)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
@@ -28,8 +27,7 @@ _OPTION: Final = re.compile(rf" -(?:{'|'.join(sorted(set().union(*_OPTIONS.value
 _WATCH: Final = re.compile(r"(?:consul +)?watch +-type[ =](?:key +-key|keyprefix +-(prefix))[ =]([^\s'\"]+)")
 
 
-def translate(text: str, namespace: str, is_encoded: Callable[[str], bool] | None = None) -> Advice | None:
-    """Translate a command. ``is_encoded`` says whether a file is in Consul's export format, which is the default."""
+def translate(text: str, namespace: str) -> Advice | None:
     text = text.strip()
     if watch := _WATCH.fullmatch(text):
         return Advice(f"WATCH {namespace}{where(_under(watch[2]) if watch[1] else [has_key(watch[2])])}")
@@ -64,18 +62,9 @@ def translate(text: str, namespace: str, is_encoded: Callable[[str], bool] | Non
         case "export":
             return Advice(f"SELECT * FROM {namespace}{where(_under(key))}")
         case "import" if key.startswith("@"):
-            return _import(namespace, key[1:], is_encoded)
+            overwrite = "ON CONFLICT DO UPDATE SET value = excluded.value"
+            return Advice(f"IMPORT FROM {quote(key[1:])} INTO {namespace} {overwrite}")
     return None
-
-
-def _import(namespace: str, path: str, is_encoded: Callable[[str], bool] | None) -> Advice:
-    if is_encoded is not None and not is_encoded(path):
-        overwrite = "ON CONFLICT DO UPDATE SET value = excluded.value"
-        return Advice(f"IMPORT FROM {quote(path)} INTO {namespace} {overwrite}")
-    value = "convert_from(decode(coalesce(value, ''), 'base64'), 'UTF8')"
-    # Only Consul's format has flags, so the condition makes the statement fail on any other file.
-    rows = f"SELECT key, {value} FROM {quote(path)} WHERE flags >= 0"
-    return Advice(f"INSERT OR REPLACE INTO {namespace} {rows}", "to decode the base64 values of a Consul export,")
 
 
 def _decoded(word: str) -> str:

@@ -9,7 +9,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.files.settings.remarks import Remarks, doubt
 from kvql.language.names import short
-from kvql.values import as_json
+from kvql.values import Json, as_json
 from kvql.values.limits import DECIMAL_DIGITS_MAX, check_decimal, too_many_digits
 
 _IN_QUOTES: Final = "to keep a value as it is written, put it in quotes"
@@ -58,12 +58,11 @@ def number_text(number: int | Decimal) -> str:
 
 
 def as_text(form: str, key: str, value: Any) -> str:
-    """Return a value for a format that has only texts. Raise 22023 for null, an array or an object."""
+    """Return a value for a format that only has strings. Other types become JSON. Raise 22023 for null."""
     if value is None:
         raise cannot_hold(form, "the NULL", key, "add WHERE value IS NOT NULL, or export to YAML")
     if isinstance(value, dict | list):
-        hint = "export to TOML or YAML; to write it as JSON text, EXPORT (SELECT key, value::text FROM …)"
-        raise cannot_hold(form, "the object" if isinstance(value, dict) else "the array", key, hint)
+        return Json.dump(value).text
     return value if isinstance(value, str) else as_json(value)
 
 

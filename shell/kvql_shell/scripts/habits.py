@@ -108,9 +108,6 @@ class Habits:
         if error.sqlstate == errors.SYNTAX and not is_translated and (piped := self._with_pipe(client, source)):
             error.hint = f"to send the result to a program or a file, write {piped}"
             proposed = piped
-        elif is_translated and (load := store_hints.consul_import(client, source)):
-            error.hint = str(load)
-            proposed = load.statement
         else:
             with suppress(Error):  # the user still sees the original error
                 if better := store_hints.fitted(client, error, _statement(source), _statement(proposed or "")):

@@ -5,7 +5,6 @@ They say where a missing key is, which statement fits the type of a key, and tha
 
 from __future__ import annotations
 
-import os
 import re
 import time
 from contextlib import suppress
@@ -15,7 +14,6 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import ast, errors
 from kvql.client import Client
 from kvql.errors import Error, Reason
-from kvql.files.text import preview
 from kvql.language.names import sql_table
 from kvql.node import changed
 from kvql.printer import unparse, words
@@ -23,7 +21,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import quote
 
 if TYPE_CHECKING:
-    from kvql.hints.writing import Advice
+    pass
 
 _NAMESPACES_MAX: Final = 20
 _SEARCH_S: Final = 0.5
@@ -90,25 +88,6 @@ def fit_command(client: Client, error: Error, source: str, *, sees_own_writes: b
     if found := of_command(source, client.namespace, partial(type_of, client, sees_own_writes=sees_own_writes)):
         error.hint = str(found)
         error.about(suggestion=None if isinstance(found, str) else found.statement)
-
-
-def consul_import(client: Client, source: str) -> Advice | None:
-    """Translate ``kv import @FILE`` according to the format of the file. Return None for any other text."""
-    if not re.match(r"(?i)(?:consul +)?kv +import ", source):
-        return None
-    from kvql.hints import consul
-
-    return consul.translate(source, words.namespace(ast.Name(client.namespace)), _is_consul_export)
-
-
-def _is_consul_export(path: str) -> bool:
-    """Return whether a file begins like the output of ``consul kv export``. Assume so if it can't be read."""
-    if os.path.isfile(path):
-        with suppress(OSError), open(path, "rb") as file:
-            start = preview(file.read(4096))
-            # The first record has flags, and no nested object that they could belong to.
-            return re.match(r'\s*\[\s*\{(?:"(?:[^"\\]|\\.)*"|[^{}"])*?"flags"\s*:', start) is not None
-    return True
 
 
 def fitted(

@@ -11,6 +11,7 @@ from kvql.errors import KEY_EXISTS, Error
 from kvql.files import formats
 from kvql.files.definitions import creation
 from kvql.files.definitions.model import Definition
+from kvql.files.encoded_exports import ETCD_START
 from kvql.files.host import namespaces
 from kvql.files.importing import import_keyed
 from kvql.files.source import Source
@@ -88,7 +89,10 @@ def _statement(path: str, source: Source) -> ast.Import:
     if form == formats.KVQL:
         raise Misuse(f"{path} contains statements; to run them: kvql run {path} TARGET")
     options = _options(strict=True)
-    if form == formats.JSON and preview(source.head()).lstrip().startswith("{"):
+    start = preview(source.head()).lstrip() if form == formats.JSON else ""
+    if ETCD_START.match(start):
+        options += _options(path="kvs")
+    elif start.startswith("{"):
         options += _options(layout="members")
     return ast.Import(path=ast.Literal(path), options=options)
 
