@@ -124,6 +124,14 @@ def translate(text: str, namespace: str) -> Advice | None:
         return _write(found, namespace)
     if found := re.fullmatch(r"(?is)((?:DRY RUN +)?IMPORT) +('.+)", text):
         return Advice(f"{found[1].upper()} FROM {found[2]}")
+    if found := re.fullmatch(r"(?is)SHOW +HISTORY +(?:FOR|FROM|IN|ON) +([\w.]+ +(?:WHERE|LIMIT) .+)", text):
+        return Advice(f"SHOW HISTORY OF {found[1]}")
+    if found := re.fullmatch(r"(?i)(?:SHOW +)?DIFF +(?:BETWEEN +)?(\w+)(?: +AND| +TO| *,)? +(\w+)", text):
+        return (
+            None
+            if found[1].upper() in ("FROM", "REVISION", "VERBOSE")
+            else Advice(f"SHOW DIFF FROM {found[1]} TO {found[2]}")
+        )
     if found := _SET_PHRASE.fullmatch(text):
         statement = f"UPSERT {key_word(found[1])} {quote(found[2])}"
         return Advice(statement, "a value with spaces or commas must be in single quotes;")

@@ -70,11 +70,13 @@ def _grant(m: re.Match[str]) -> str | None:
         # PostgreSQL means every user. In KVQL's statement, the word would be the name of one user or role.
         advice = "; use a role instead" if verb == "GRANT" else ", so there is nothing to revoke"
         return f"PUBLIC can't have privileges on tables{advice}"
-    if _CONDITION.match(m.string, m.end()) or (m["where"] and m["late"]):
+    if _CONDITION.match(m.string, m.end()) or ((m["where"] or m["prefix"]) and m["late"]):
         return f"the only condition that {verb} accepts is WHERE KEY LIKE 'prefix%', which must come before {link}"
     write = "use a separate statement for each table:" if m["others"] else "use"
     namespace = "*" if m["all"] else m["namespace"]
     where = m["where"] or m["late"]
+    if m["prefix"]:
+        where = f"WHERE KEY LIKE {quote(prefix_pattern(m['prefix']))}"
     if not where and (keys := _KEY_PREFIX.fullmatch(namespace)):
         prefix = keys[1].replace("''", "'")
         namespace = "ns"  # see ``phrases.with_namespace``
@@ -132,7 +134,7 @@ _MISTAKES: Final[tuple[tuple[re.Pattern[str], Callable[[re.Match[str]], str | No
             r"(?P<verb>GRANT|REVOKE)\s+(?P<rights>\w[\w\s,]*?)\s+ON\s+"
             r"(?:ALL\s+(?P<all>\w+)|(?:(?P<kind>NAMESPACE|TABLE|DATABASE|SCHEMA)\s+)?(?P<namespace>\*|TABLE_))"
             r"(?P<others>(?:\s*,\s*TABLE_)*)"
-            r"(?:\s+(?P<where>LIKE_))?\s+(?:TO|FROM)\s+(?:(?:USER|ROLE|GROUP)\s+(?=[^\s;]))?(?P<who>NAME_)"
+            r"(?:\s+(?P<where>LIKE_)|\s+(?:(?:WITH|FOR|KEY)\s+)?PREFIX\s+'(?P<prefix>[^']+)')?\s+(?:TO|FROM)\s+(?:(?:USER|ROLE|GROUP)\s+(?=[^\s;]))?(?P<who>NAME_)"
             r"(?P<more>\s*,)?(?:\s+(?P<late>LIKE_))?",
             _grant,
         ),
@@ -149,6 +151,10 @@ _MISTAKES: Final[tuple[tuple[re.Pattern[str], Callable[[re.Match[str]], str | No
             r"(?P<verb>CREATE|ALTER)\s+USER\s+(?:IF\s+NOT\s+EXISTS\s+)?(?P<who>NAME_)"
             r"(?:\s+(?:WITH|SET|ENCRYPTED|IDENTIFIED|BY|PASSWORD|=)(?!\w))*(?:\s*'|\s*\Z)",
             lambda m: f"use {m['verb'].upper()} USER {_named(m['who'])} PASSWORD '…'",
+        ),
+        (
+            r"CREATE\s+ROLE\s+(?P<who>NAME_)\s+(?:WITH\s+)?(?:LOGIN|PASSWORD)(?!\w)",
+            lambda m: f"a role can't log in; use CREATE USER {_named(m['who'])} PASSWORD '…'",
         ),
         (
             r"DROP\s+(?P<kind>USER|ROLE)\s+(?:IF\s+EXISTS\s+)?(?P<who>NAME_)",

@@ -264,6 +264,14 @@ def begin_immediate(*, span: Span) -> ast.Begin:
     return ast.Begin(immediate=True, span=span)
 
 
+def grant_select(namespace: Name, grantee: Name, *, span: Span) -> ast.Grant:
+    return ast.Grant(("READ",), namespace, grantee, None, span=span)
+
+
+def revoke_select(namespace: Name, grantee: Name, *, span: Span) -> ast.Grant:
+    return ast.Grant(("READ",), namespace, grantee, None, revoke=True, span=span)
+
+
 def revoke(
     privileges: tuple[str, ...], namespace: Name | None, key_like: ast.Operand | None, grantee: Name, *, span: Span
 ) -> ast.Grant:

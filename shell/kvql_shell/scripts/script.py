@@ -368,6 +368,8 @@ class Runner(runner.Runner):
         from kvql.values.differences import HIDDEN
         from kvql_shell import secrets
 
+        if source.lstrip().upper().startswith(("GRANT ", "REVOKE ")):  # these contain no values
+            return
         secret = None
         with suppress(Error):  # the syntax error matters more than a broken connection
             secret = secrets.namespaces(self.client)
