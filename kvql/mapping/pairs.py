@@ -770,6 +770,8 @@ class Pairs(ABC, OfTypes[V, K]):
         ``"do nothing"`` or ``"do update"``. You get warnings about the values that you should check, the worst first.
         """
         if where is None:
+            if revision is None:
+                raise TypeError("undo() requires a revision, such as store.history(key)[-1].revision, or where=")
             if not isinstance(revision, int) or isinstance(revision, bool):
                 raise TypeError(f"revision must be int, not {type(revision).__name__}")
             if parameters is not None:

@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from datetime import timedelta
 from operator import attrgetter
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, Self, TypeVar, Unpack, overload
 
 from kvql.client.opening import options_of
 from kvql.client.rows import Row
@@ -209,6 +209,23 @@ def _stop_all(owners: list[Owner]) -> None:
         owner.stop()
 
 
+class _NoMethod:
+    """Raises ``AttributeError`` with a hint for a method that users know from the clients of Redis, etcd or Consul.
+
+    A ``__getattr__`` method would be simpler, but it would slow down every other attribute lookup on the class.
+    """
+
+    def __init__(self, hint: str) -> None:
+        self._hint = hint
+        self.__doc__ = f"There is no such method; {hint}."
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = name
+
+    def __get__(self, instance: object, owner: type) -> NoReturn:
+        raise AttributeError(f"{owner.__name__!r} object has no attribute {self._name!r}; {self._hint}")
+
+
 class Store(Pairs[V, K], MutableMapping[K, V]):
     """A ``MutableMapping`` of the pairs in a namespace. Outside a transaction, each change is committed immediately.
 
@@ -240,6 +257,22 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         self._set_coding(coding.encoding, any_keys)
         self._set_up(pool, namespace, coding.encode, coding.decode)
         self._create_namespace()
+
+    if not TYPE_CHECKING:
+        watch = _NoMethod("use store.on_change(function), or loop over kvql.connect(target).watch()")
+        put = _NoMethod("use store[key] = value, or store.set(key, value, ttl=60)")
+        exists = _NoMethod("use key in store")
+        mget = _NoMethod("use store.get_many(keys)")
+        get_prefix = _NoMethod("use store.items(prefix='db/')")
+        delete_prefix = _NoMethod("use for key in store.keys(prefix='db/'): del store[key]")
+        copy = _NoMethod("use dict(store)")
+        to_dict = _NoMethod("use dict(store)")
+        execute = _NoMethod("use with store.connection() as connection: connection.execute(statement)")
+        cas = _NoMethod("read, compare and write the key inside with store.transaction():")
+        lock = _NoMethod("store.add(name, owner, ttl=60) returns True for only one caller, until you delete the key")
+
+    def __dir__(self) -> list[str]:
+        return [name for name in super().__dir__() if not isinstance(vars(Store).get(name), _NoMethod)]
 
     def __repr__(self) -> str:
         state = ", closed" if self._kvql_backend.is_closed else ""

@@ -113,3 +113,21 @@ def test_the_hint_for_a_field_in_json_text_reads_that_field():
             con.execute("SELECT value.value.plan")
         spellings = [advice.partition(" use ")[2] for advice in caught.value.hint.split("; ")]
         assert [con.execute(f"SELECT {one}").fetchall() for one in spellings] == [[("right",)], [(None,)]]
+
+
+def test_a_string_that_contains_json_is_reported_among_documents():
+    with closing(kvql.connect(":memory:", autocommit=True)) as con:
+        con.execute("PUT a ?, b ?, c 'plain'", [{"percent": 10}, '{"percent": 5}'])
+        with pytest.warns(kvql.ResultWarning, match="strings that contain JSON"):
+            cursor = con.execute("SELECT key WHERE percent > 1")
+            assert cursor.fetchall() == [("a",)]
+        repair = cursor.notices[0].hint.partition(" with ")[2].partition(";")[0]
+        con.execute(f"UPDATE main {repair}")
+        assert con.execute("SELECT key WHERE percent > 1 ORDER BY key").fetchall() == [("a",), ("b",)]
+
+
+def test_the_methods_of_other_clients_get_a_hint():
+    with kvql.open(":memory:") as store:
+        with pytest.raises(AttributeError, match=r"no attribute 'watch'; .* store\.on_change"):
+            store.watch()
+        assert not hasattr(store, "put") and "put" not in dir(store) and "set" in dir(store)

@@ -127,11 +127,22 @@ def notices(builder: Builder) -> list[Notice]:
     out += dict.fromkeys([absent(path, builder.scope) for path in reported[:_ABSENT_TOLD_MAX]])
     if len(reported) > _ABSENT_TOLD_MAX:
         out.append(Notice(f"{len(reported) - _ABSENT_TOLD_MAX:,} more fields were not found in any row"))
+    if inside := next((path for path in asked if path.found and IN_TEXT in path.names), None):
+        out.append(_inside_strings(inside))
     if builder.slips or len(types) < len(builder.skipped.types):
         from kvql_server.sql.expressions.likely_mistakes import reporting
 
         out += reporting.of_builder(builder)
     return out
+
+
+def _inside_strings(path: FieldPath) -> Notice:
+    """Return the warning that some values only have a field inside a string, whereas others are real documents."""
+    return WarningNotice(
+        f"field {short(shown(path.steps))} was not read from some values, because they are strings that contain JSON",
+        "to turn them into documents, UPDATE them with SET value = value::jsonb "
+        "WHERE key.type = 'TEXT' AND value ^= '{'; to store a document, write it without quotes",
+    )
 
 
 def _skipped_rows(builder: Builder, types: dict[Type, int]) -> Notice:
