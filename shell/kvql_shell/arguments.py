@@ -8,15 +8,18 @@ import re
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import kvql
 from kvql.language.names import nearest
 from kvql_shell import exits
 from kvql_shell.exits import Misuse
 from kvql_shell.render import Format
+
+if TYPE_CHECKING:
+    from kvql_shell.command_line import CommandLine
 
 SUBCOMMANDS: Final = {
     "run": "run a script",
@@ -41,15 +44,8 @@ _KEY_COMMAND_LIST: Final = [
     f"  kvql TARGET {f'{name} {operands}':<19} {what}" for name, (operands, what) in KEY_COMMANDS.items()
 ]
 _OPERAND_COUNTS: Final = {"KEY...": range(1, sys.maxsize), "KEY [VALUE]": (1, 2), "[PREFIX]": (0, 1)}
-_FOREIGN_COMMANDS: Final = {
-    "set": "upsert",
-    "del": "delete",
-    "rm": "delete",
-    "exists": "has",
-    "ls": "keys",
-    "list": "keys",
-}
-"""The names that redis-cli, etcdctl and similar tools have for the key commands."""
+_SYNONYMS: Final = {"set": "upsert"}
+"""A hint for this command couldn't run as printed, because hints never repeat a value."""
 _EPILOG: Final = "\n".join(
     [
         "key commands (for details, run kvql TARGET get --help):",
@@ -64,7 +60,7 @@ _EPILOG: Final = "\n".join(
 _SHELL: Final = """\
 Open the KVQL shell. TARGET can be a folder, :memory:, a server such as
 kvql://user@host:7443/namespace, a Redis server such as redis://localhost:6379/0,
-or a name from the configuration file, such as @prod. If you give --username but
+or a name from the configuration file, such as @prod. If you give --user but
 no TARGET, kvql connects to localhost:7443.
 
 TARGET can also be a data file. You can then query it without modifying it:
@@ -163,6 +159,7 @@ class Arguments:
     stop_timeout: float = 10.0
     ttl: str | None = None
     json: bool = False
+    default: str | None = None
     form: str | None = None
     no_header: bool = False
     set: list[str] = field(default_factory=list)
@@ -256,7 +253,7 @@ def _parse_exec(words: Sequence[str]) -> Arguments | None:
     if rest and not rest[0].startswith("-"):
         options.target = rest.pop(0)
     if rest:
-        parser.error(f"unrecognized arguments: {_start_of(rest[0])}")
+        parser.refuse(rest, options, words[:end])
     if options.max_stale is not None and options.cache is None:
         raise Misuse("--max-stale requires --cache")
     return options
@@ -264,7 +261,8 @@ def _parse_exec(words: Sequence[str]) -> Arguments | None:
 
 def _parse_key_command(words: Sequence[str]) -> Arguments | None:
     """Parse a command line such as ``./shop get apples``. Return None if it has no key command."""
-    if KEY_COMMANDS.keys().isdisjoint(map(str.lower, words)):
+    names = {*KEY_COMMANDS, *_SYNONYMS}
+    if names.isdisjoint(map(str.lower, words)):
         return None
     parser = _key_commands()
     end = words.index("--") if "--" in words else len(words)
@@ -272,32 +270,71 @@ def _parse_key_command(words: Sequence[str]) -> Arguments | None:
     rest = [*unknown, *words[end + 1 :]]
     if not rest or (unknown and unknown[0].startswith("-")):
         return None
-    if rest[0].lower() not in KEY_COMMANDS or os.path.exists(rest[0]) or options.create:
+    if rest[0].lower() not in names or os.path.exists(rest[0]) or options.create:
         options.target = rest.pop(0)  # an existing folder may be called ``keys``
-    if not rest or rest[0].lower() not in KEY_COMMANDS:
+    if not rest or rest[0].lower() not in names:
         return None
-    options.key_command = name = rest[0].lower()
+    options.key_command = name = _SYNONYMS.get(rest[0].lower(), rest[0].lower())
     options.operands = rest[1:]
-    synopsis = KEY_COMMANDS[name][0]
     # Only a value may start with a dash, as in -5. A mistyped option must never be stored.
-    value_at = (2 if options.target is None else 3) if synopsis == "KEY [VALUE]" else None
+    value_at = (2 if options.target is None else 3) if KEY_COMMANDS[name][0] == "KEY [VALUE]" else None
     for at, word in enumerate(unknown):
-        if re.fullmatch(r"--[a-z][\w-]*(=.*)?" if at == value_at else r"--?[A-Za-z].*", word):
+        is_value = at == value_at and len(options.operands) == 2
+        if re.fullmatch(r"--[a-z][\w-]*(=.*)?" if is_value else r"--?[A-Za-z].*", word):
             from kvql_shell import foreign_options
 
-            line = foreign_options.CommandLine(options.target, name, options.operands, options.form)
-            known = foreign_options.advice(word, parser.options, line) or "if it is a key or a value, put -- before it"
-            raise Misuse(f"unknown option {_start_of(word)}; {known}")
+            known = foreign_options.advice(word, parser.options, _command_line(options, words))
+            raise Misuse(f"unknown option {_start_of(word)}; {known or 'if it is a key or a value, put -- before it'}")
     if options.form is not None:
-        options.form = format_named(options.form)
-    if len(options.operands) not in _OPERAND_COUNTS[synopsis]:
-        advice = "; put quotes around an argument that contains spaces" if options.operands else ""
-        raise Misuse(f"usage: kvql TARGET {name} {synopsis}{advice}")
-    if options.ttl is not None and value_at is None:
-        raise Misuse("--ttl only applies to put and upsert")
-    if options.json and value_at is None:
-        raise Misuse("--json only applies to put and upsert; for JSON output, use --format json")
+        options.form = _format_option(options, words)
+    _check_operands(options, is_escaped=end < len(words))
     return options
+
+
+def _check_operands(options: Arguments, *, is_escaped: bool) -> None:
+    """Refuse operands and options that don't suit a key command. ``is_escaped`` means that the line contains ``--``."""
+    name = options.key_command
+    operands = options.operands
+    synopsis = KEY_COMMANDS[name][0]
+    is_write = synopsis == "KEY [VALUE]"
+    if is_write and operands and not is_escaped and all(re.match(r"[A-Z][A-Z0-9_]*=[^=]", one) for one in operands):
+        meant = _command_line(options).command(name, operands[0].partition("=")[0], "VALUE")
+        raise Misuse(
+            f"the key and the value are separate arguments, so use {meant}; if the key has an =, put -- before it"
+        )
+    if len(operands) not in _OPERAND_COUNTS[synopsis]:
+        advice = "; put quotes around an argument that contains spaces" if operands else ""
+        if is_write and len(operands) == 4 and operands[2].upper() == "EX" and operands[3].isdigit():
+            advice = f"; instead of EX, use --ttl {operands[3]}"
+        elif name == "get":
+            advice = f"; to print all the pairs, use {_command_line(options).running('SHOW DATA')}"
+        raise Misuse(f"usage: kvql TARGET {name} {synopsis}{advice}")
+    if options.ttl is not None and not is_write:
+        raise Misuse("--ttl only applies to put and upsert")
+    if options.json and not is_write:
+        raise Misuse("--json only applies to put and upsert; for JSON output, use --format json")
+    if options.default is not None and (name != "get" or len(operands) > 1):
+        raise Misuse("--default only applies to get with a single key")
+
+
+def _command_line(options: Arguments, words: Sequence[str] = ()) -> CommandLine:
+    from kvql_shell.command_line import CommandLine
+
+    return CommandLine(options.target, options.key_command, options.operands, words)
+
+
+def _format_option(options: Arguments, words: Sequence[str]) -> Format:
+    """Return the format of ``--format``. The error for a settings format, such as ``env``, says how to export it."""
+    assert options.form is not None
+    try:
+        return format_named(options.form)
+    except Misuse:
+        from kvql_shell import foreign_options
+
+        prefix = options.operands[0] if options.operands else ""
+        if known := foreign_options.for_format(options.form, _command_line(options, words), prefix):
+            raise Misuse(f"unknown format {options.form}; {known}") from None
+        raise
 
 
 def _start_of(argument: str) -> str:
@@ -324,6 +361,10 @@ class _SingleValue(argparse.Action):
         # a later --format only changes how the result looks, and may override the one in a shell alias
         if option not in (None, "--format") and self._is_given and values != getattr(namespace, self.dest):
             advice = "; run the command once for each prefix" if option == "--prefix" else ""
+            if advice and namespace.command == "exec":
+                advice = (
+                    "; let one command run the other: kvql TARGET exec --prefix A -- kvql TARGET exec --prefix B -- …"
+                )
             raise Misuse(f"{option} can only be given once{advice}")
         self._is_given = True
         setattr(namespace, self.dest, values)
@@ -358,31 +399,61 @@ class _Parser(argparse.ArgumentParser):
             # argparse can't collect several sources if there are options between them
             *options.overlays, options.target = options.target or "", *surplus
             return options
-        if not surplus:
-            return options
-        message = f"unrecognized arguments: {_start_of(surplus[0])}"
-        if "--set" in words and re.match(r"\w+=", surplus[0]):
-            raise Misuse(f"{message}; put --set before each parameter")
-        if self.prog == "kvql" and re.fullmatch(r"[^-].*\.(kvql|sql)", surplus[0]):
-            raise Misuse(f"{message}; for a script, use kvql TARGET -f FILE, kvql check FILE or kvql fmt FILE")
-        if self.prog == "kvql" and surplus[0] in KEY_COMMANDS:
-            raise Misuse(f"{surplus[0]} doesn't support all of these options; try: kvql TARGET {surplus[0]} --help")
-        if self.prog == "kvql" and (meant := _FOREIGN_COMMANDS.get(surplus[0].lower())):
-            raise Misuse(f"{message}; did you mean kvql TARGET {meant} {KEY_COMMANDS[meant][0]}?")
-        from kvql_shell import foreign_options
+        if options.form is not None:
+            options.form = _format_option(options, words)
+        if surplus:
+            self.refuse(surplus, options, words)
+        return options
 
-        line = foreign_options.CommandLine(options.target, operands=surplus[1:])
-        if self.prog == "kvql" and surplus[0] in ("ping", "schema", "ui"):
-            raise Misuse(f"{surplus[0]} is a subcommand and must come first; use kvql {surplus[0]} {line.shown_target}")
-        if self.prog in ("kvql", "kvql run"):
-            known = foreign_options.advice(surplus[0], self.options, line)
+    def refuse(self, surplus: list[str], options: Arguments, words: Sequence[str]) -> NoReturn:
+        """Raise ``Misuse`` for the words that the parser hasn't recognized."""
+        from kvql_shell import foreign_options
+        from kvql_shell.command_line import CommandLine
+
+        first = surplus[0]
+        message = f"unrecognized arguments: {_start_of(first)}"
+        line = CommandLine(options.target, operands=surplus[1:], words=words)
+        if "--set" in words and re.match(r"\w+=", first):
+            raise Misuse(f"{message}; put --set before each parameter")
+        if not options.command:
+            _refuse_misplaced(first, line)
+        if options.command in ("", "run"):
+            known = foreign_options.advice(first, self.options, line)
         else:
-            known = foreign_options.similar(surplus[0], self.options)
+            line = CommandLine(options.target, operands=[options.source], words=words)
+            known = foreign_options.for_subcommand(options.command, first, self.options, line)
         if known:
             raise Misuse(f"{message}; {known}")
-        if self.prog == "kvql" and not surplus[0].startswith("-") and (len(surplus) > 1 or " " in surplus[0]):
+        if not options.command and not first.startswith("-") and (len(surplus) > 1 or " " in first):
             message += "; to run a statement, put it in quotes after -c"
         self.error(message)
+
+
+def _refuse_misplaced(first: str, line: CommandLine) -> None:
+    """Raise ``Misuse`` if a word that the shell hasn't recognized belongs somewhere else on the command line."""
+    from kvql_shell import foreign_options
+
+    if re.fullmatch(r"[^-].*\.(kvql|sql)", first) and line.target != "import":
+        message = f"unrecognized arguments: {_start_of(first)}"
+        raise Misuse(f"{message}; for a script, use kvql TARGET -f FILE, kvql check FILE or kvql fmt FILE")
+    if first in KEY_COMMANDS and line.target != "kv":
+        raise Misuse(f"{first} doesn't support all of these options; try: kvql TARGET {first} --help")
+    if first in ("ping", "schema", "ui"):
+        raise Misuse(f"{first} is a subcommand and must come first; use kvql {first} {line.shown_target}")
+    name = line.target or ""
+    if not name.isalpha() or os.path.exists(name):
+        return
+    # What the parser took for the target is a command, as in: kvql diff A B
+    operands = [first, *line.operands]
+    target = next(
+        (one for one in operands if "://" in one or one.startswith(("@", "kvql+")) or os.path.isdir(one)), None
+    )
+    if target is not None:
+        operands.remove(target)
+    if known := foreign_options.advice(
+        name, (), replace(line, target=target or os.environ.get("KVQL_URL"), operands=operands)
+    ):
+        raise Misuse(f"unknown command {name}; {known}")
 
 
 class _Completion(argparse.Action):
@@ -399,7 +470,8 @@ def _connection(parser: _Parser) -> None:
     add = parser.add_argument
     add("--ca", metavar="FILE", help="the CA certificate to trust (or set KVQL_CA)")
     add("--plain-text", action="store_true", help="connect to a local server without TLS")
-    add("--user", "--username", metavar="NAME", help="log in as this user instead of the one in TARGET")
+    user = add("--user", "--username", metavar="NAME", help="log in as this user instead of the one in TARGET")
+    user.option_strings = ["--user"]  # both spellings work, but --help only shows this one
     add("--password-file", metavar="FILE", help="read the password from FILE, mode 0600 (or set KVQL_PASSWORD)")
     add("--password", help=argparse.SUPPRESS)
 
@@ -470,7 +542,6 @@ def _statements(parser: _Parser) -> None:
     add(
         "--format",
         dest="form",
-        choices=[str(f) for f in Format],
         metavar="NAME",
         help=f"the output format: {', '.join(Format)}; default: table on a terminal, otherwise tsv",
     )
@@ -514,6 +585,7 @@ def _key_commands() -> _Parser:
     add = parser.add_argument
     add("--help", action="help", help="show this help message and exit")
     add("--json", action="store_true", help="with put or upsert, read VALUE as JSON, such as 5, false or [1]")
+    add("--default", metavar="TEXT", help="with get, print TEXT if the key doesn't exist")
     add("--ttl", metavar="DURATION", help="with put or upsert, make the pair expire after a time such as 60s")
     add("--format", dest="form", metavar="NAME", help="print rows in this format")
     add("--no-header", action="store_true", help="omit the column names (table, csv, tsv)")

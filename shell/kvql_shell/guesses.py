@@ -47,7 +47,7 @@ def is_statement(text: str) -> bool:
 def is_data_name(text: str) -> bool:
     """Return whether ``text`` is probably meant as a data file, or as a pattern such as ``data/*`` for several."""
     name = os.path.basename(text.rstrip(os.sep))
-    return "*" in name or "?" in name or is_named_like_data(name)
+    return "*" in name or "?" in name or is_named_like_data(name) or of_settings(text) is not None
 
 
 def similar(path: str) -> str:
@@ -65,15 +65,17 @@ def refusal(text: str) -> str:
     """Return the error message for a store that does not exist. It says what to type instead."""
     if is_statement(text):
         return f"{redact(text)} is a statement, not a target; to run it, use: kvql -c {shlex.quote(redact(text))}"
-    if ("@" not in text or os.sep in text) and is_data_name(text):
-        return f"file {text} does not exist{similar(text)}\nto create a store with this name, add --create"
-    if "@" in text:  # do not print the text, because it may contain a password
-        return f"there is no such folder; {SERVER_HINT}"
-    if of_settings(text):
+    if "?ns=" in text and "@" not in text:
+        return f"there is no such file; to choose a namespace in a folder, use {shlex.quote(f'kvql+file:{text}')}"
+    if ("@" not in text or os.sep in text) and of_settings(text):
         return (
             f"there is no file or store named {text}{similar(text)}\n"
             "to write a settings file, use EXPORT; to create a store with this name, add --create"
         )
+    if ("@" not in text or os.sep in text) and is_data_name(text):
+        return f"file {text} does not exist{similar(text)}\nto create a store with this name, add --create"
+    if "@" in text:  # do not print the text, because it may contain a password
+        return f"there is no such folder; {SERVER_HINT}"
     if text == "localhost" or ("." in text and not text.endswith(".kvql")):
         meant: str | None = f"kvql://{text}"
     else:
@@ -82,7 +84,17 @@ def refusal(text: str) -> str:
         name = nearest(text, list(known))
         meant = known[name] if name is not None else None
     asked = f"; did you mean {meant}?" if meant else ""
+    if not meant and (advice := _command_advice(text)):
+        asked = f"; if you meant a command, {advice}"
     return f"folder {text} does not exist{asked}\nto create a store with this name, use ./{text}"
+
+
+def _command_advice(name: str) -> str | None:
+    """Return what to use instead of another tool's command without arguments, as in ``kvql ls``."""
+    from kvql_shell import foreign_commands
+    from kvql_shell.command_line import CommandLine
+
+    return foreign_commands.advice(name, CommandLine(os.environ.get("KVQL_URL")))
 
 
 def not_a_store(file: str, script: str | None) -> str:

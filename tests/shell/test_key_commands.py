@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shlex
@@ -78,7 +79,14 @@ def test_released_command_lines_keep_their_meaning(line: str, target: str, tmp_p
         ("./s get k -c COUNT", "unknown option -c"),
         ("./s get k --ttl 1s", "only applies to put and upsert"),
         ("--preview ./s put k v", "put doesn't support all of these options"),
-        ("./s set k v", "did you mean kvql TARGET upsert KEY"),
+        ("./s setex k 5 v", "use kvql ./s upsert k VALUE --ttl 5s$"),
+        ("./s upsert A=1 B=2", "use kvql ./s upsert A VALUE;"),
+        ("./s get a b --default 1", "a single key"),
+        ("./s exec --upcase -- env", "that is the default$"),
+        ("./s exec -n prod -- env", r"'kvql\+file:./s\?ns=prod'$"),
+        ("kvql://ann@host/shop get -n prod k", "use kvql kvql://ann@host/prod get k$"),
+        ("kvql://ann:hunter2@host/shop get -n prod k", "use kvql TARGET get k$"),
+        ("./s delete --all", "WHERE key \\^= 'PREFIX'"),
         ("./s select 1", "put it in quotes after -c"),
         ("./s get k --json", "use --format json$"),
         ("./s -c COUNT --json", "^unrecognized arguments: --json; use --format json$"),
@@ -87,6 +95,7 @@ def test_released_command_lines_keep_their_meaning(line: str, target: str, tmp_p
         ("./s -At -c COUNT", "use --format tsv --no-header$"),
         ("./s get k --format env", "unknown format env"),
         ("kvql://ann@host/shop delete -recurse a/", "DELETE FROM shop WHERE"),
+        ("kvql://ann:hunter2@host/shop delete -recurse a/", "kvql TARGET -c .DELETE FROM shop WHERE"),
         ("@prod delete -recurse a/", "DELETE FROM NAMESPACE_NAME WHERE"),
         ("kvql://ann:hunter2@host/shop ping", "use kvql ping TARGET$"),
         ("copy a b --prefix web/ --prefix api/", "--prefix can only be given once"),
@@ -133,6 +142,17 @@ def suggested(line: str) -> list[str]:
         ("get -field=password db", "pw"),
         ("get -field password db", "pw"),
         ("get --prefix app/", "app/n"),
+        ("ls app/", "app/n"),
+        ("kv get -recurse app/", "41"),
+        ("exists other", ""),
+        ("get -n main other", "2"),
+        ("get other -detailed", "key.revision"),
+        ("hgetall db", "pw"),
+        ("namespaces", "main"),
+        ("user list", "administrator"),
+        ("diff", "INSERT"),
+        ("export --format yaml", "other: 2"),
+        ("delete missing --force", ""),
     ],
 )
 def test_a_suggested_command_runs(line: str, printed: str, capfd: pytest.CaptureFixture[str]) -> None:
@@ -142,11 +162,11 @@ def test_a_suggested_command_runs(line: str, printed: str, capfd: pytest.Capture
 
 
 @pytest.mark.usefixtures("settings")
-def test_a_suggested_command_keeps_to_the_prefix(tmp_path: Path) -> None:
-    for line, name in (("export app/", "data.jsonl"), ("get --prefix app/ --format env", "settings.env")):
-        assert main(suggested(line)[1:]) == 0
-        [exported] = Path(name).read_text().splitlines()
-        assert "app/n" in exported
+def test_a_suggested_command_keeps_to_the_prefix(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(suggested("export app/")[1:]) == 0
+    assert json.loads(Path("data.json").read_text()) == [{"key": "app/n", "value": 41}]
+    assert main(suggested("get --prefix app/ --format env")[1:]) == 0
+    assert capfd.readouterr().out == "app/n='41'\n"
     assert main(suggested("""delete -recurse "it's$x/" """)[1:]) == 0
     assert stored(tmp_path).keys() == {"app/n", "db", "other"}
 
@@ -257,3 +277,77 @@ def test_upsert_keeps_the_type(tmp_path: Path, capfd: pytest.CaptureFixture[str]
     assert {key: repr(stored(tmp_path)[key]) for key in expected} == {key: repr(one) for key, one in expected.items()}
     assert run("upsert", "n", '"five"', "--json") == run("get", "n") == run("get", "flag", "n") == 0
     assert capfd.readouterr().out == "fivefalse\nfive\n"
+
+
+@pytest.mark.usefixtures("settings")
+@pytest.mark.parametrize("line", ["undo", "rollback other"])
+def test_the_suggested_undo(line: str, tmp_path: Path) -> None:
+    assert main(["./s", "set", "other", "3"]) == 0
+    assert stored(tmp_path)["other"] == 3
+    assert main(suggested(line)[1:]) == 0
+    assert stored(tmp_path)["other"] == 2
+
+
+@pytest.mark.usefixtures("settings")
+def test_the_suggested_compare_and_set(tmp_path: Path) -> None:
+    words = [word.replace("OLD", "2").replace("NEW", "3") for word in suggested("upsert other 3 --if-value 2")[1:]]
+    assert [main(words), main(words)] == [0, 3]
+    assert stored(tmp_path)["other"] == 3
+
+
+@pytest.mark.usefixtures("settings")
+def test_the_suggested_lock() -> None:
+    words = suggested("lock deploy -- make")
+    take = words[1 : words.index("&&")]
+    assert [main(take), main(take)] == [0, 3]
+    assert main(["./s", "has", "deploy"]) == 7
+
+
+@pytest.mark.usefixtures("settings")
+def test_a_command_may_come_before_its_target(capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["copy", "./s", "./t"]) == main(["./t", "upsert", "other", '"2"', "--json"]) == 0
+    assert main(["diff", "./s", "./t"]) == 1
+    assert main(shlex.split(capfd.readouterr().err.partition(" use kvql ")[2])) == 0
+    assert capfd.readouterr().out.splitlines()[1:] == ['UPDATE\tmain\tother\t\\N\t2\t"2"']
+
+
+@pytest.mark.usefixtures("settings")
+@pytest.mark.parametrize("name", ["out.env", "./out.yaml", "prod.json"])
+def test_a_copy_never_makes_a_folder_with_the_name_of_a_file(name: str, capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["copy", "./s", name, "--prefix", "db", "--create"]) == 1
+    assert not os.path.exists(name)
+    assert main(shlex.split(capfd.readouterr().err.partition(" use kvql ")[2])) == 0
+    assert "pw" in Path(name).read_text() and "other" not in Path(name).read_text()
+
+
+@pytest.mark.usefixtures("settings")
+def test_a_default_only_replaces_a_missing_key(capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["./s", "get", "missing", "--default", "30"]) == main(["./s", "get", "other", "--default", ""]) == 0
+    assert capfd.readouterr().out == "302"
+    assert main(["./typo", "get", "other", "--default", "30"]) == 2
+    assert main(["kvql+file:s?ns=typo", "get", "other", "--default", "30"]) == 3
+
+
+@pytest.mark.usefixtures("settings")
+@pytest.mark.parametrize(
+    ("text", "kind"), [('{"a": 1}', "JSON"), ("20", "INTEGER"), ("true", ""), ("007", ""), ("{", "")]
+)
+def test_a_new_string_that_resembles_its_neighbours(text: str, kind: str, capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["./s", "upsert", "new", text, "--ttl", "60"]) == 0
+    said = capfd.readouterr().err
+    assert f"to store it as {kind}, run upsert with --json" in said if kind else said == ""
+
+
+@pytest.mark.usefixtures("settings")
+@pytest.mark.parametrize("words", [["get", "app/"], ["get", "app/*"], ["keys", "app/*"], ["keys", "*/n"]])
+def test_a_pattern_gets_a_command(words: list[str], capfd: pytest.CaptureFixture[str]) -> None:
+    main(["./s", *words])
+    command = capfd.readouterr().err.partition("use kvql ")[2].partition(", or ")[0]
+    assert main(shlex.split(command)) == 0 and "app/n" in capfd.readouterr().out
+
+
+@pytest.mark.usefixtures("settings")
+@pytest.mark.parametrize("form", ["tsv", "csv", "table"])
+def test_a_dry_run_shows_a_change_of_type(form: str, capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["./s", "--format", form, "-c", "DRY RUN UPSERT other '25'"]) == 0
+    assert '"25"' in capfd.readouterr().out

@@ -7,7 +7,7 @@ import json
 import os
 import signal
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 
@@ -288,7 +288,13 @@ def test_a_value_that_does_not_fit_a_secret_table_is_not_quoted(run: Run) -> Non
 @pytest.mark.parametrize(
     "words",
     [
-        ("set", "db", MARK),
+        ("setex", "db", "60", MARK),
+        ("mset", "db", MARK),
+        ("kv", "put", "db", MARK),
+        ("upsert", "db", MARK, "-n", "other"),
+        ("upsert", "db", MARK, "--if-value", MARK),
+        ("upsert", "--if-value", MARK, "db", MARK),
+        ("upsert", f"TOKEN={MARK}"),
         ("hset", "db", "field", MARK),
         (f"UPSERT db {MARK}",),
         ("get", "db", f"--token={MARK}"),
@@ -381,3 +387,67 @@ def test_an_upsert_is_not_audited_as_a_read(run: Run, server: Server, monkeypatc
     assert run(*login, "get", "seen", "--format", "tsv")[0] == 0
     reads = "".join([line for line in server.logs[-1].read_text().splitlines() if "read_secret" in line])
     assert "'seen'" in reads and "'written'" not in reads
+
+
+@pytest.mark.parametrize("options", [[], ["--preview"], ["--format", "table"], ["--format", "json"]])
+def test_a_delete_does_not_show_the_value(run: Run, options: list[str]) -> None:
+    code, said = run("./vault", *options, "-c", "DELETE db, stripe")
+    assert code == 0 and MARK not in said
+    assert ("2 pairs deleted" in said) == ("table" in options)
+    assert run("./vault", "has", "db")[0] == (0 if "--preview" in options else 7)
+
+
+def test_the_dict_still_pops_a_secret(run: Run) -> None:
+    with kvql.open("./vault") as store:
+        assert store.pop("db") == f"{MARK}-new"
+        assert store.delete("port") and not store.delete("port")
+
+
+def test_a_mistake_in_a_grant_gets_its_hint(run: Run) -> None:
+    _, said = run("./vault", "-c", "GRANT READ ON NAMESPACE main PREFIX 'mail/' TO app")
+    assert "use GRANT READ ON NAMESPACE main WHERE KEY LIKE 'mail/%' TO app" in said
+
+
+@pytest.fixture
+def usual_umask() -> Iterator[None]:
+    before = os.umask(0o022)
+    yield
+    os.umask(before)
+
+
+def mode_of(name: str) -> int:
+    return Path(name).stat().st_mode & 0o777
+
+
+@pytest.mark.skipif(os.name != "posix", reason="checks file modes")
+@pytest.mark.usefixtures("usual_umask")
+def test_only_the_owner_can_read_a_file_with_secrets(run: Run) -> None:
+    Path("old.env").write_text("A=1")
+    Path("rows.jsonl").write_text(f'{{"key": "db", "value": "{MARK}"}}\n{{"key": "fresh", "value": 1}}\n')
+    statements = """
+        CREATE VIEW v AS SELECT token FROM main; INSERT INTO plain VALUES ('a', 1);
+        EXPORT TO 'old.env'; EXPORT TO 'a.kvql.gz'; EXPORT v TO 'view.csv'; EXPORT (SELECT * FROM v) TO 'query.json';
+        EXPORT plain TO 'plain.env'; IMPORT FROM 'rows.jsonl' WITH (ignore_errors)
+    """
+    code, said = run("./vault", "-c", statements)
+    assert code == 0, said
+    shell = prompt(Access(Target("./vault")))
+    with closing(shell.session):
+        for entry in ("\\o out.csv", "GET db", "\\o"):
+            type_entry(shell, entry)
+    for name in ("old.env", "a.kvql.gz", "view.csv", "query.json", "rows.jsonl.rejected.jsonl", "out.csv"):
+        assert mode_of(name) == 0o600, name
+    assert mode_of("plain.env") == 0o644
+
+
+@pytest.mark.long
+@pytest.mark.skipif(os.name != "posix", reason="checks file modes")
+@pytest.mark.usefixtures("usual_umask")
+def test_a_server_says_that_a_query_is_secret(run: Run, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    with server.connect("tokens") as connection:
+        connection.executescript("CREATE NAMESPACE tokens WITH (secret = TRUE); PUT a 1, b 2")
+        deleted = connection.execute("DELETE a")
+        assert (deleted.rowcount, deleted.description) == (1, None)
+    monkeypatch.setenv("KVQL_PASSWORD", PASSWORDS["admin"])
+    run(server.url, "--ca", str(server.ca), "-c", "EXPORT (SELECT value FROM tokens) TO 'a.csv'")
+    assert mode_of("a.csv") == 0o600

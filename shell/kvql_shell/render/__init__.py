@@ -66,6 +66,14 @@ def begin_delimited(form: Format, columns: Sequence[str], out: Write, style: Sty
     return writer
 
 
+def _old_value_position(columns: Sequence[str]) -> int | None:
+    """Return the position of the old value if these are the columns of a diff or a dry run."""
+    for names in (("change", "namespace", "key", "path"), ("change", "key")):
+        if tuple(columns[: len(names) + 2]) == (*names, "old_value", "new_value"):
+            return len(names)
+    return None
+
+
 def write_rows(
     form: Format, columns: Sequence[str], rows: Iterable[Row], out: TextIO, style: Style, footer: str = "{rows}"
 ) -> int:
@@ -74,10 +82,10 @@ def write_rows(
     ``footer`` is the last line, which only formats for people have. In it, ``{rows}`` is replaced by, for example, ``3
     rows``.
     """
-    if form in (*PEOPLE, Format.MARKDOWN) and tuple(columns[3:]) == ("path", "old_value", "new_value"):
+    if form in (*PEOPLE, Format.MARKDOWN, Format.TSV, Format.CSV) and (at := _old_value_position(columns)):
         from kvql_shell.render.differences import told_apart
 
-        rows = map(told_apart, rows)
+        rows = (told_apart(row, at) for row in rows)
     numbers = count()
     counted = (row for row, _ in zip(rows, numbers, strict=False))
     write = out.write

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
@@ -19,6 +20,7 @@ _SAME: Final = "unchanged"
 _OF_COLLECTION: Final = "members or expiry changed"
 """Equal summaries do not show what a write has changed."""
 _ARROW: Final = " → "
+_OTHER_TYPE: Final = re.compile(r"(?:true|false|null|-?[0-9][-+.0-9e]*)\Z|[\[{]", re.IGNORECASE)
 _VALUES_MIN: Final = 16
 """If a path leaves less room than this for the values, they get the next line."""
 
@@ -99,12 +101,22 @@ class Change:
         return [text] if _fits(text, columns) else self.lines(columns, LINES_MAX)
 
 
-def told_apart(row: Row) -> Row:
-    """Put the texts of a row of SHOW DIFF in quotes if both values would look alike, as ``80`` and ``'80'`` do."""
-    *place, old, new = row
-    if row[0] != "UPDATE" or cell(old).strip() != cell(new).strip():
+def told_apart(row: Row, at: int) -> Row:
+    """Put the strings of a change in quotes if needed. The old value is in column ``at``, followed by the new one."""
+    old, new = row[at : at + 2]
+    if row[0] != "UPDATE" or (type(old) is type(new) and old == new):  # hidden values are equal, too
         return row
-    return (*place, *[f'"{value}"' if type(value) is str else value for value in (old, new)])
+    if not _hides_change(old, new) and cell(old).strip() != cell(new).strip():
+        return row
+    values = [f'"{value}"' if type(value) is str else value for value in (old, new)]
+    return (*row[:at], *values, *row[at + 2 :])
+
+
+def _hides_change(old: Any, new: Any) -> bool:
+    """Return whether a string that reads like another type, such as ``"25"``, replaces or becomes a non-string."""
+    if (type(old) is str) == (type(new) is str) or old is ABSENT or new is ABSENT or None in (old, new):
+        return False
+    return _OTHER_TYPE.match(old if type(old) is str else new) is not None
 
 
 def _fits(text: str, columns: int) -> bool:
@@ -118,7 +130,7 @@ def _common_length(old: Sequence[str], new: Sequence[str]) -> int:
 
 
 def _written(path: str, old: Any, new: Any) -> Difference:
-    look_alike = _text(old) == _text(new)
+    look_alike = _text(old) == _text(new) or _hides_change(old, new)
     return Difference(safe(path), _text(old, quotes=look_alike), _text(new, quotes=look_alike))
 
 

@@ -24,7 +24,7 @@ from kvql_server.engines import opening
 from kvql import ast, errors
 from kvql.client import Client, connect
 from kvql.errors import Error
-from kvql.files import formats, schemas
+from kvql.files import schemas
 from kvql.files.definitions.model import Definition
 from kvql.files.description import Description, views_of
 from kvql.files.host import namespaces, with_pairs
@@ -57,12 +57,9 @@ def check_options(options: Arguments) -> None:
             )
     source = options.source
     is_path = not source.startswith(("@", "kvql+")) and "://" not in source
-    if (
-        is_path
-        and (is_data_name(source) or formats.of_settings(source))
-        and not os.path.exists(os.path.expanduser(source))
-    ):
+    if is_path and is_data_name(source) and not os.path.exists(os.path.expanduser(source)):
         raise errors.error(errors.CANNOT_CONNECT, f"there is no file or store named {source}")
+    _refuse_file_target(options)
     if options.exit_code and not options.dry_run:
         raise Misuse("--exit-code requires --dry-run")
     if options.follow and (options.dry_run or options.strict):
@@ -75,6 +72,20 @@ def check_options(options: Arguments) -> None:
         )
     if options.form in (Format.KVQL, Format.RAW):
         raise Misuse(f"the {options.form} format cannot show differences")
+
+
+def _refuse_file_target(options: Arguments) -> None:
+    """Refuse a target such as ``prod.json``, unless it is an existing folder. The user expects a file, not a store."""
+    from kvql_shell import foreign_commands
+    from kvql_shell.command_line import CommandLine
+
+    target = options.target or ""
+    is_path = not target.startswith(("@", "kvql+")) and "://" not in target and not target.endswith(("/", os.sep))
+    is_file = target == "-" or foreign_commands.is_file_name(target)
+    if is_path and is_file and not os.path.isdir(os.path.expanduser(target)):
+        path, form = ("/dev/stdout", "json") if target == "-" else (target, "")
+        command = foreign_commands.export(CommandLine(options.source), path, options.prefix, form)
+        raise Misuse(f"kvql copy writes to stores, not to files; to write {path}, use {command}")
 
 
 def run(named: config.Target, access: Access, options: Arguments, settings: config.Config, output: Output) -> int:
@@ -179,7 +190,8 @@ class Command:
         is_known = source.foreign is not None and not options.all and has_pairs(source)
         counts, name = {} if is_known else namespaces(source), source.namespace
         self._others = "" if options.all else with_pairs(counts, but=[name])
-        self._left_out = [] if options.all or source.foreign is not None else [one for one in counts if one != name]
+        is_chosen = options.all or address.namespace is not None
+        self._left_out = [] if is_chosen or source.foreign is not None else [one for one in counts if one != name]
         self._hint = f"\nthese source namespaces contain data: {self._others}" if self._others else ""
         if options.all:
             if not (counts or options.allow_empty or options.follow):

@@ -17,8 +17,9 @@ from kvql.language.names import listed, sql_table
 from kvql.language.namespace_options import SECRET
 from kvql.values.differences import HIDDEN
 from kvql.values.texts import quote
-from kvql_shell import config
+from kvql_shell import config, foreign_options
 from kvql_shell.arguments import Arguments
+from kvql_shell.command_line import CommandLine
 from kvql_shell.display.output import Output
 from kvql_shell.exits import Misuse
 from kvql_shell.render import Row
@@ -95,10 +96,13 @@ class NamespaceCopy:
             return
         if not self._options.replace:
             state = f"already has keys that start with {quote(prefix)}" if prefix else "is not empty"
-            raise Misuse(
+            message = (
                 f"{self._kind} {target} {state}; use --replace to overwrite {'them' if prefix else 'it'} "
                 f"and delete any {self.noun}s that are not in the source"
             )
+            if self._is_file and not (prefix or self._options.overlays or self._definition.columns):
+                message += "\n" + foreign_options.merging(self._options.source, CommandLine(self._options.target))
+            raise Misuse(message)
         if not (self._options.allow_empty or has_pairs(self._source)):
             raise Misuse(
                 f"{what} is empty, so nothing was changed{hint}\n"

@@ -6,14 +6,15 @@ Each argument becomes a constant in a syntax tree, so it needs no quotes and is 
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
 from kvql.errors import Error
-from kvql.language.names import prefix_pattern
+from kvql.language.names import KEY, VALUE, prefix_pattern
 from kvql.node import changed
 from kvql.result import Notice, Result, ResultColumn
 from kvql.values import Type, display, from_python, quote, type_of
@@ -27,6 +28,9 @@ if TYPE_CHECKING:
     from kvql.client import Client
     from kvql_shell.arguments import Arguments
     from kvql_shell.display.output import Output
+
+_SPELLINGS: Final = {Type.BOOLEAN: "true|false", Type.INTEGER: "0|-?[1-9][0-9]{0,17}", Type.JSON: r"(?s)[\[{].*"}
+_SAMPLE_KEYS: Final = 100
 
 
 def statement_of(options: Arguments, output: Output) -> ast.Statement:
@@ -71,14 +75,36 @@ def _from_json(text: str | bytes) -> Any:
         raise Misuse(f"--json: {e}; a JSON string needs double quotes") from None
 
 
-def _keeping_type(client: Client, statement: ast.Upsert) -> ast.Upsert:
+def _typed(client: Client, statement: ast.Put | ast.Upsert) -> tuple[ast.Statement, Notice | None]:
+    """Return the write to run, and a notice if it stores a new string that was probably meant as another type."""
+    [pair] = statement.pairs
+    assert isinstance(pair.key, ast.Literal) and isinstance(pair.value, ast.Literal)
+    if isinstance(statement, ast.Upsert) and (name := _type_name(client, pair.key)) is not None:
+        return _keeping_type(statement, name), None
+    return statement, _string_notice(client, pair.value.value)
+
+
+def _string_notice(client: Client, text: Any) -> Notice | None:
+    """Return a notice if a string spells a boolean, an integer or a document, and other values have that type."""
+    kind = None
+    if type(text) is str:
+        kind = next((kind for kind, pattern in _SPELLINGS.items() if re.fullmatch(pattern, text.strip())), None)
+    if kind is None or _converted(text, kind) is None:
+        return None
+    with suppress(Error):  # the namespace may be new
+        if (kind.name,) in list(client.run(f"SELECT key.type LIMIT {_SAMPLE_KEYS}").rows):
+            message = f"the value was stored as a string, although other values here are {kind.name}"
+            return Notice(message, f"to store it as {kind.name}, run upsert with --json")
+    return None
+
+
+def _keeping_type(statement: ast.Upsert, name: str) -> ast.Upsert:
     """Convert the text of an upsert to the type of the existing value. Errors don't quote it, as it may be a secret."""
     [pair] = statement.pairs
     assert isinstance(pair.key, ast.Literal) and isinstance(pair.value, ast.Literal)
-    name = _type_name(client, pair.key)
-    if name in (None, "NULL", type_of(pair.value.value).name):
+    if name in ("NULL", type_of(pair.value.value).name):
         return statement
-    kind = Type.__members__.get(name or "")  # a collection has none of these types
+    kind = Type.__members__.get(name)  # a collection has none of these types
     new = None if kind is None else _converted(pair.value.value, kind)
     if new is None:
         if kind is None:
@@ -131,7 +157,7 @@ def _standard_input(output: Output) -> bytes:
 
 def _ttl(text: str) -> ast.Literal:
     try:
-        return ast.Literal(parse_interval(text))
+        return ast.Literal(parse_interval(f"{text}s" if text.isdigit() else text))  # seconds, as in redis-cli
     except Error:
         raise Misuse(f"--ttl {text!r} is not a duration, such as 60s, 15m or 7d") from None
 
@@ -144,44 +170,66 @@ def run(client: Client, statement: ast.Statement, options: Arguments, output: Ou
         for notice in of_target(statement):
             output.notice(notice)
     client.tells_expiry = output.needs_expiry(statement)
+    doubt = None
     try:
-        if isinstance(statement, ast.Upsert) and not options.json and client.foreign is None:  # Redis only has strings
-            statement = _keeping_type(client, statement)
+        if isinstance(statement, ast.Put | ast.Upsert) and not options.json and client.foreign is None:
+            statement, doubt = _typed(client, statement)  # Redis only has strings
         result = client.run(statement)
     except Error as e:
-        return _report(e, output)
+        if e.sqlstate != errors.NO_SUCH_KEY or options.default is None:
+            return _report(e, options, output)
+        result = Result((ResultColumn(KEY), ResultColumn(VALUE)), [(options.operands[0], options.default)], 1)
+    if doubt is not None:
+        output.notice(doubt)
     code = exits.FINE
     if isinstance(statement, ast.Has):
         result.rows = list(result.rows)
         code = exits.FINE if all(row[1] for row in result.rows) else exits.MISSING
     elif isinstance(statement, ast.ShowKeys) and options.operands:
-        result.rows = _warn_about_pattern(result.rows, options.operands[0], output)
+        result.rows = _warn_about_pattern(result.rows, options, output)
     if options.form is None:
         _simplify(statement, result, output)
     output.result(statement, result)
     return code
 
 
-def _report(error: Error, output: Output) -> int:
+def _report(error: Error, options: Arguments, output: Output) -> int:
     """Print an error with a hint that suits the command line, and return its exit code."""
     is_missing = error.sqlstate == errors.NO_SUCH_KEY
     if is_missing:
-        error.hint = None
+        error.hint = _prefix_advice(options)
     elif error.reason == errors.Reason.KEY_EXISTS:
         error.hint = "to replace the value, use upsert instead of put"
     output.error(error)
     return exits.MISSING if is_missing else exits.code(error)
 
 
-def _warn_about_pattern(rows: Iterable[Row], prefix: str, output: Output) -> Iterator[Row]:
+def _prefix_advice(options: Arguments) -> str | None:
+    """Return what to run instead if the only operand was probably meant for many keys, like ``db/`` or ``db/*``."""
+    found = re.fullmatch(r"([^*%?]*)[*%]|(.*[/:])", options.operands[0]) if len(options.operands) == 1 else None
+    if found is None or (options.key_command == "keys" and found[2]):
+        return None
+    from kvql_shell.command_line import CommandLine
+    from kvql_shell.foreign_options import for_prefix
+
+    return for_prefix(found[1] or found[2] or "", CommandLine(options.target, options.key_command))
+
+
+def _warn_about_pattern(rows: Iterable[Row], options: Arguments, output: Output) -> Iterator[Row]:
     """Yield the keys. If there are none, point out a prefix that was probably meant as a pattern."""
     is_empty = True
     for row in rows:
         is_empty = False
         yield row
+    [prefix] = options.operands
     if is_empty and not set(prefix).isdisjoint("*%?"):
-        hint = "keys takes a prefix, not a pattern; omit the wildcard, or use -c \"SHOW KEYS LIKE '…'\""
-        output.notice(Notice(f"no key starts with {prefix!r}", hint))
+        from kvql_shell.command_line import CommandLine
+
+        pattern = prefix.replace("_", "\\_").replace("*", "%").replace("?", "_")
+        advice = (
+            _prefix_advice(options) or f"use {CommandLine(options.target).running(f'SHOW KEYS LIKE {quote(pattern)}')}"
+        )
+        output.notice(Notice(f"no key starts with {prefix!r}", f"keys takes a prefix, not a pattern; {advice}"))
 
 
 def _simplify(statement: ast.Statement, result: Result, output: Output) -> None:
