@@ -286,7 +286,7 @@ def _parse_key_command(words: Sequence[str]) -> Arguments | None:
             known = foreign_options.advice(word, parser.options, _command_line(options, words))
             raise Misuse(f"unknown option {_start_of(word)}; {known or 'if it is a key or a value, put -- before it'}")
     if options.form is not None:
-        options.form = _format_option(options, words)
+        options.form = _format_option(parser, options, words)
     _check_operands(options, is_escaped=end < len(words))
     return options
 
@@ -323,18 +323,18 @@ def _command_line(options: Arguments, words: Sequence[str] = ()) -> CommandLine:
     return CommandLine(options.target, options.key_command, options.operands, words)
 
 
-def _format_option(options: Arguments, words: Sequence[str]) -> Format:
+def _format_option(parser: _Parser, options: Arguments, words: Sequence[str]) -> Format:
     """Return the format of ``--format``. The error for a settings format, such as ``env``, says how to export it."""
     assert options.form is not None
     try:
         return format_named(options.form)
-    except Misuse:
+    except Misuse as e:
         from kvql_shell import foreign_options
 
         prefix = options.operands[0] if options.operands else ""
         if known := foreign_options.for_format(options.form, _command_line(options, words), prefix):
             raise Misuse(f"unknown format {options.form}; {known}") from None
-        raise
+        parser.error(str(e))
 
 
 def _start_of(argument: str) -> str:
@@ -400,7 +400,7 @@ class _Parser(argparse.ArgumentParser):
             *options.overlays, options.target = options.target or "", *surplus
             return options
         if options.form is not None:
-            options.form = _format_option(options, words)
+            options.form = _format_option(self, options, words)
         if surplus:
             self.refuse(surplus, options, words)
         return options

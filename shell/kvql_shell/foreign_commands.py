@@ -156,7 +156,7 @@ def _for_services(name: str, operands: list[str], line: CommandLine) -> str | No
         case "watch" | "monitor" | "subscribe" | "tail":
             statement = f"WATCH WHERE key ^= {quote(first)}" if first else "WATCH"
             return f"use {line.running(statement)}, or {line.command('exec', '--restart', '--', 'COMMAND')}"
-        case "run":
+        case "run" if "--" in line.words:
             return f"use {line.command('exec', '--', *(operands[:1] or ['COMMAND']))}{' …' * (len(operands) > 1)}"
         case "env" | "printenv":
             return as_variables(line, first)

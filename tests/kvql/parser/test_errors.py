@@ -100,7 +100,7 @@ TYPOS = [
     ('GRANT SELECT ON shop TO "public"', "ON", "use GRANT READ ON NAMESPACE shop TO public"),
     ("GRANT ROLE sales TO ann", "sales", "use GRANT sales TO ann"),
     ("REVOKE ALL ON shop FROM ann", "ON", "use REVOKE READ, WRITE, ADMIN ON NAMESPACE shop FROM ann"),
-    ("CREATE USER ann WITH PASSWORD 'p'", "WITH", "use CREATE USER ann PASSWORD '…'"),
+    ("CREATE USER ann IDENTIFIED BY 'p'", "IDENTIFIED", "use CREATE USER ann PASSWORD '…'"),
     ("CREATE USER ann", "", "use CREATE USER ann PASSWORD '…'"),
     ("CREATE USER ann PASSWORD 'p' SUPERUSER", "SUPERUSER", "then run GRANT ADMIN ON NAMESPACE * TO ann"),
     ("ALTER USER ann SET PASSWORD 'p'", "PASSWORD", "use ALTER USER ann PASSWORD '…'"),

@@ -177,7 +177,7 @@ def test_a_corrected_grant_keeps_its_names(name):
 @pytest.mark.parametrize(
     ("statement", "warning", "suggested"),
     [
-        ("GRANT SELECT ON log TO agent", "", "READ"),
+        ("GRANT SELECT ON log TO USER agent", "", "READ"),
         ("GRANT SELECT, INSERT, UPDATE, DELETE ON log TO agent; GET a", "", "READ, WRITE"),
         ("GRANT INSERT ON log TO agent", "separate INSERT, UPDATE and DELETE privileges are not supported", "WRITE"),
         ("GRANT SELECT, INSERT, UPDATE ON log TO agent", "WRITE covers all three", "READ, WRITE"),
@@ -226,3 +226,17 @@ def test_every_keyword_of_the_grammar_as_a_name():
                 misread.add(word)
     assert len(words) > 200
     assert not misread, sorted(misread)
+
+
+@pytest.mark.parametrize(
+    ("spelling", "meaning"),
+    [
+        ("GRANT SELECT ON log TO agent;", "GRANT READ ON NAMESPACE log TO agent"),
+        ("revoke select on table app.log from agent", "REVOKE READ ON NAMESPACE app.log FROM agent"),
+        ("GRANT SELECT ON table TO agent", "GRANT READ ON NAMESPACE table TO agent"),
+        ("CREATE USER ann WITH PASSWORD 'p'", "CREATE USER ann PASSWORD 'p'"),
+        ("ALTER USER ann WITH PASSWORD 'p'", "ALTER USER ann PASSWORD 'p'"),
+    ],
+)
+def test_the_spellings_of_postgresql_that_need_no_hint(spelling: str, meaning: str) -> None:
+    assert kvql.parse(spelling) == kvql.parse(meaning)

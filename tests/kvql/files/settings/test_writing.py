@@ -80,7 +80,6 @@ def test_a_query_gives_keys_and_values(load):
 @pytest.mark.parametrize(("statement", "message"), [
     ("(SELECT 'a', {\"b\": [null]}) TO 'a.toml'", r"the null in a\.b\[0\]"),
     ("(SELECT 'a', NULL) TO 'a.env'", "the NULL in a"),
-    ("(SELECT 'a', [1]) TO 'a.properties'", "the array in a"),
     ("(SELECT 'a=b', 'c') TO 'a.env'", "the key a=b"),
     ("(SELECT 'a', 1 UNION SELECT 'a', 2) TO 'a.yaml'", "duplicate key a"),
     ("(SELECT NULL, 1) TO 'a.yaml'", "must be a non-empty string"),
@@ -94,6 +93,13 @@ def test_what_a_format_cannot_contain_gives_no_file(load, statement, message):
     with pytest.raises(kvql.Error, match=message):
         load.con.execute(f"EXPORT {statement}")
     assert list(load.folder.iterdir()) == []
+
+
+@pytest.mark.parametrize("name", ["a.env", "a.properties"])
+def test_a_format_without_types_gets_a_document_as_json(load, name):
+    load.con.execute(f"""EXPORT (SELECT 'a', {{"b": [1.50, "x"]}}) TO '{name}'""")
+    load.con.execute(f"IMPORT FROM '{name}' INTO back")
+    assert load.con.execute("SELECT value FROM back").fetchall() == [('{"b": [1.50, "x"]}',)]
 
 
 def test_a_connection_replaces_no_settings_file(load):
