@@ -27,6 +27,8 @@ REMOTE = [
 ]
 SESSIONS = [p for p in harness.scripts() if harness.read(p).sessions and not harness.read(p).server]
 ENGINES = ["hashtable", "memory"]
+ALWAYS_IN_MONGODB = ("purge_rows", "purge_history", "document_checks", "users")
+"""The scripts that run on MongoDB even if they are not in the sample."""
 OPEN_AND_SHARE = """
 import sys
 from kvql.client import connect
@@ -40,23 +42,19 @@ for folder in sys.stdin:
 
 def in_etcd(paths: list[Path]) -> list[tuple[Path, str]]:
     """Return the cases for a store in etcd. Its engine is that of ``hashtable``, with other files."""
-    return [(path, "etcd") for path in paths if not _erases(path)]
+    return [(path, "etcd") for path in paths]
 
 
 def in_mongodb(paths: list[Path]) -> list[Any]:
     """Return the cases for two servers with a store in MongoDB, which refuses the option ``history_bytes``."""
-    possible = [path for path in sample(paths, 8) if not _erases(path)]
+    possible = dict.fromkeys([*sample(paths, 8), *[path for path in paths if path.stem in ALWAYS_IN_MONGODB]])
     return [(path, "mongodb") for path in possible if "history_bytes" not in harness.read(path).text]
-
-
-def _erases(path: Path) -> bool:
-    """Return whether a script has PURGE FROM, which etcd and MongoDB refuse."""
-    return "PURGE FROM" in harness.read(path).text
 
 
 def _same(transcript: str, expected: str, engine: str) -> None:
     if engine in ("etcd", "mongodb"):  # tests/docs/test_engines_table.py checks this notice
         transcript = re.sub(r"NOTICE: (.* dropped), but its values remain .*(\nHINT: .*VACUUM.*)?", r"\1", transcript)
+        transcript = re.sub(r"NOTICE: purged values remain .*\n(HINT: .*defragment etcd\n)?", "", transcript)
     if engine == "mongodb":
         transcript, expected = comparable(transcript), comparable(expected)
     assert transcript == expected

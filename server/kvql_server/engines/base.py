@@ -600,7 +600,7 @@ class Abilities(msgspec.Struct, frozen=True, kw_only=True):
     rewrites_files: bool = True
     """Whether KVQL itself removes values from the files: see ``admin_interface.Rewriting``."""
     keeps_purged_values: bool = False
-    """Whether another database keeps the values of a namespace for some time after ``DROP … PURGE``."""
+    """Whether another database keeps values for some time after ``PURGE FROM`` or ``DROP … PURGE``."""
     erases_rows: bool = False
     """Whether single pairs can leave the history and the files: see ``admin_interface.Erasing``."""
     waits_for_files: bool = False

@@ -7,7 +7,7 @@ this log removes the states from the history, and makes the layers with the keys
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -20,7 +20,7 @@ from kvql_server.model import read_digests
 from kvql_server.model.write_metadata import with_earlier_key
 
 OWN_COMMIT: Final = 0
-"""Among the ``transitions`` of a mark, this stands for the commit that has the mark."""
+"""Among the ``transitions`` and ``removals`` of a mark, this stands for the commit that has the mark."""
 _NULL: Final = msgspec.Raw(b"null")
 _members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
@@ -42,6 +42,8 @@ class Erasure(msgspec.Struct, array_like=True):
     """For a storage with read digests: the tokens whose parts are replaced (``read_digests.erased``)."""
     until: int = 0
     """The last revision to which ``tokens`` apply. The mark has 0, because it doesn't know its own commit."""
+    removals: list[int] = []
+    """The revisions that ended the erased rows. MongoDB stores a removal as a state of its own, with a comment."""
 
     @property
     def mark(self) -> str:
@@ -108,6 +110,12 @@ class Erasures(NamedTuple):
             steps.append(Erased(step.revision, meta, "", None, None, rows=rows, told=told))
         return steps
 
+    def removed_earlier(self, told: Collection[str]) -> int:
+        """Count the erased rows that had been deleted before. ``told`` has the keys that the PURGE itself changes.
+
+        Its commit gets an erased step for each of these rows, so that the history shows the commit and its count."""
+        return sum([bool(one.states) and not one.transitions and key not in told for key, one in self.by_key.items()])
+
 
 def of_commit(marks: Iterable[str], revision: int) -> list[Erasures]:
     found: dict[str, Erasures] = {}
@@ -116,6 +124,7 @@ def of_commit(marks: Iterable[str], revision: int) -> list[Erasures]:
         by_key = found.setdefault(erasure.storage, Erasures(revision, erasure.storage, {})).by_key
         if erasure.key:
             erasure.transitions = [revision if step == OWN_COMMIT else step for step in erasure.transitions]
+            erasure.removals = [revision if step == OWN_COMMIT else step for step in erasure.removals]
             erasure.until = revision
             by_key[erasure.key] = erasure
     return list(found.values())

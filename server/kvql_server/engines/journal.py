@@ -504,7 +504,9 @@ def _created(pairs: Iterable[tuple[str, Any]], records: list[Record], runs: Sequ
         at = bisect_left(lasts, state.revision)
         return runs[at].meta if at < len(runs) and runs[at].first <= state.revision else state.meta
 
-    steps = [Step(revision, meta_of(state), key, state, None) for (revision, key), state in found.items()]
+    # A checkpoint lists all remaining steps of these commits, so a missing creation is one that PURGE has erased.
+    purged = {record.revision for record in records if type(record) is Erased}
+    steps = [Step(at, meta_of(state), key, state, None) for (at, key), state in found.items() if at not in purged]
     return sorted([*records, *steps], key=_revision)
 
 

@@ -19,9 +19,8 @@ def erase(journal: Journal, erasures: Erasures, meta: Meta) -> None:
     revision = erasures.revision
     records = [new for record in journal.between(0, journal.newest) for new in _applied(record, erasures)]
     deleted = {one.told.key for one in records if type(one) is Erased and one.told and one.revision == revision}
-    # so that the history also has the commit, and its count, if the rows were deleted before
-    earlier = [key for key, one in erasures.by_key.items() if one.states and not one.transitions and key not in deleted]
-    records += [Erased(revision, meta, "", None, None)] * len(earlier)
+    earlier = erasures.removed_earlier(deleted)
+    records += [Erased(revision, meta, "", None, None)] * earlier
     records.sort(key=lambda record: (record.revision, type(record) is Erased))
     journal.replace(records)
     if earlier:

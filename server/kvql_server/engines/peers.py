@@ -148,8 +148,8 @@ class PeerEngine(ManagedEngine, Protocol):
     def postpone(self, step: Callable[[int], Awaitable[None]]) -> None:
         """Inside an unconfirmed group: call ``step`` once it has landed, with the revision of the latest commit."""
 
-    async def expire(self) -> None:
-        """Commit the removal of the pairs that have expired, or of many of them."""
+    async def expire(self) -> bool:
+        """Commit the removal of the pairs that have expired, or of many of them. Return whether more may be left."""
 
     async def find_duplicate(
         self, puts: Sequence[Put], written: Callable[[str, str], Write | None], claimed: dict[str, str]

@@ -27,7 +27,7 @@ from kvql_server.engines.hashtable.checkpoint_columns import (
     numbers_of,
 )
 from kvql_server.engines.journal import Journal
-from kvql_server.engines.journal_records import LATER, Puts, Record, RunMeta, Step, Sweep, state_bytes, steps_in
+from kvql_server.engines.journal_records import LATER, Erased, Puts, Record, RunMeta, Step, Sweep, state_bytes, steps_in
 
 BLOCK_STEPS: Final = 2048
 BLOCK_BYTES: Final = 4 << 20
@@ -35,6 +35,9 @@ _GONE: Final = 1
 _EXPIRED: Final = 2
 _HAD: Final = 4
 """The flags of a change in a checkpoint: the pair was removed; it had expired; it had existed before the change."""
+_ERASED: Final = {-1: 8, 0: 16, 1: 24}
+"""The flags of a change that PURGE has erased, for each value of ``Erased.rows``."""
+_ERASED_ROWS: Final = {flags: rows for rows, flags in _ERASED.items()}
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 
@@ -149,8 +152,12 @@ def blocks_of(steps: Iterable[Step]) -> Iterator[list[Step]]:
 
 def steps_of(records: list[Record], *, is_complete: bool = False) -> Iterator[Step]:
     """Return the changes one by one. Unless ``is_complete``, leave out a creation if the pair shows all about it."""
+    # The creations in these commits can't be inferred from the pairs, because PURGE may have erased some of them.
+    purged = {record.revision for record in records if type(record) is Erased}
     for record in records:
-        if type(record) is Step:
+        if type(record) is Erased or (type(record) is Step and record.revision in purged):
+            yield record
+        elif type(record) is Step:
             is_described = record.meta.statements or record.meta.origin or record.facts
             if record.previous is not None or type(record.entry) is not Entry or is_described or is_complete:
                 yield record
@@ -158,13 +165,18 @@ def steps_of(records: list[Record], *, is_complete: bool = False) -> Iterator[St
             yield from steps_in(record)
 
 
-def encode_steps(namespace: str, steps: list[Step]) -> bytes:
-    flags = bytes(
+def _flags_of(step: Step) -> int:
+    if type(step) is Erased:
+        return _ERASED[step.rows]
+    return (
         (_GONE if step.entry is None else 0)
         | (_EXPIRED if step.expired else 0)
         | (_HAD if step.previous is not None else 0)
-        for step in steps
     )
+
+
+def encode_steps(namespace: str, steps: list[Step]) -> bytes:
+    flags = bytes(map(_flags_of, steps))
     metas, which = encode_metas([step.meta for step in steps])
     states = encode_states([step.previous for step in steps if step.previous is not None])
     revisions = numbers_bytes(array("q", [step.revision for step in steps]))
@@ -244,6 +256,9 @@ def read_steps(payload: bytes) -> tuple[str, list[Step]]:
     revisions, which = numbers_of("q", columns.revisions), numbers_of("H", columns.which)
     steps: list[Step] = []
     for key, flags, revision, number in zip(columns.keys, columns.flags, revisions, which, strict=True):
+        if flags in _ERASED_ROWS:
+            steps.append(Erased(revision, columns.metas[number], "", None, None, rows=_ERASED_ROWS[flags]))
+            continue
         previous = next(states) if flags & _HAD else None
         entry = None if flags & _GONE else LATER
         facts = "" if columns.facts is None else columns.facts.at(len(steps))

@@ -7,7 +7,8 @@ Start with ``engine``, which implements the engine interface. ``records`` define
 that reach MongoDB through ``driver``. Each server keeps the newest records in memory, as its *window*
 (``recent_log_cache``), which ``log`` fills. ``reading`` combines the window with the collections. To commit,
 ``commit_validation`` checks the guards and combines commits into a group, ``sequencer`` appends the group to the log,
-and ``applying`` writes the collections.
+and ``applying`` writes the collections. After a PURGE, ``purges`` hides the erased states from readers, and ``erasing``
+removes them from the database.
 """
 
 from __future__ import annotations

@@ -44,7 +44,7 @@ class Applier:
 
     def _note(self, record: Record, groups: list[Logged]) -> None:
         first = next((group for group in record.groups if group.sizes), None)
-        if first is not None and first.id.startswith(self._prefix):
+        if first is not None and first.id.startswith(self._prefix) and not record.rewritten:
             self.own.append(record)
 
     async def step(self) -> bool:
@@ -63,6 +63,13 @@ class Applier:
                 del waiting[: await self._apply([window.record(slot) for slot in waiting])]
                 await self._log.look_at_marks()
         return sum(map(weight, self.own)) > _BATCH_BYTES
+
+    async def apply_until(self, last: int) -> None:
+        """Apply all records up to the slot ``last`` now, without waiting for the servers that wrote them."""
+        window = self._window
+        while window.applied.slot < last:
+            waiting = await self._log.look_at_marks()
+            await self._apply([window.record(slot) for slot in waiting if slot <= last])
 
     async def _apply(self, waiting: Sequence[Record]) -> int:
         """Apply the first records, and return their number."""

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, TypeGuard
 
 from msgspec.structs import replace
 
-from kvql_server.engines import base
+from kvql_server.engines import base, erasures
 from kvql_server.engines.base import (
     SYSTEM_NAMESPACE,
     Absent,
@@ -32,10 +32,11 @@ from kvql_server.engines.base import (
 from kvql_server.engines.index_entries import escaped, within
 from kvql_server.engines.index_guards import dropping
 from kvql_server.engines.mongodb.database import Choice
-from kvql_server.engines.mongodb.indexes import HIDDEN, Move, Stored, StoredIndexes
+from kvql_server.engines.mongodb.indexes import Move, Stored, StoredIndexes
 from kvql_server.engines.mongodb.reading import Reader, States, breathe
 from kvql_server.engines.mongodb.records import (
     EMPTY,
+    HIDDEN,
     NEVER,
     RECORD_BYTES,
     Group,
@@ -58,6 +59,10 @@ from kvql_server.engines.sizes import pair_bytes
 _SOON_US: Final = 60_000_000
 _Puts = dict[str, Any]
 """For each place that a commit writes: None to remove it, or an object with ``value`` and ``expires_at``."""
+
+
+def _is_mark(item: object) -> TypeGuard[base.Delete]:
+    return type(item) is base.Delete and item.namespace == SYSTEM_NAMESPACE and item.key.startswith(base.ERASURE_MARK)
 
 
 class _Commit:
@@ -93,6 +98,7 @@ class Draft:
         self._written: dict[str, set[str]] = {}
         self._markers: set[str] = set()
         self._clears: list[tuple[str, _Commit]] = []
+        self._purge: tuple[_Commit, list[str]] | None = None
         self._since: dict[str, int] = {}
         self._kept: dict[str, list[Stored]] = {}
         self._renamed: list[Stored] = []
@@ -214,6 +220,8 @@ class Draft:
             return False
         self.spans.add(span)
         storage, window = storage_of(span[0]), self._window
+        if guard.revision < window.purged(guard.namespace):  # a change in the range may have been erased
+            return False
         if guard.namespace not in (SYSTEM_NAMESPACE, self._held) and window.sizes.get(storage, EMPTY)[2]:
             due, bound = list[str](), window.due
             if bound <= self.now + _SOON_US:
@@ -270,7 +278,8 @@ class Draft:
         if isinstance(guard, Absent):
             state = self.states[place := f"{guard.namespace}\0{guard.key}"]
             if state is None or not guard.since:
-                return self._live(place) is None and not 0 < guard.since < self._window.head.horizon
+                known_from = max(self._window.head.horizon, self._window.purged(guard.namespace))
+                return self._live(place) is None and not 0 < guard.since < known_from
             is_gone = type(state) is Removed or state.revision < self._window.cleared(guard.namespace, guard.since)
             return is_gone and state.revision <= guard.since
         if isinstance(guard, NoDuplicates) or not self._judged[guard]:
@@ -289,7 +298,9 @@ class Draft:
         for item in items:
             if isinstance(item, NoDuplicates):
                 self._judged[item] = await self._complete(item)
-        await self.load([f"{item.namespace}\0{item.key}" for item in items if hasattr(item, "key")])
+        await self.load(
+            [f"{item.namespace}\0{item.key}" for item in items if hasattr(item, "key") and not _is_mark(item)]
+        )
         for item in items:
             if isinstance(item, RangeUnchanged | IndexUnchanged) and item not in self._judged:
                 self._judged[item] = await self._judge(item)
@@ -326,8 +337,11 @@ class Draft:
                 return Conflict(guard, at)
         last: dict[str, dict[str, Put | None]] = {}
         renewed, cleared = set[str](), list[str]()
+        marks = []
         for write in transaction.writes:
-            if isinstance(write, Clear):
+            if _is_mark(write):
+                marks.append(write.key)
+            elif isinstance(write, Clear):
                 last.pop(write.namespace, None)
                 cleared += [write.namespace, *[index.storage for index in self._indexes_of(write.namespace)]]
             else:
@@ -343,6 +357,8 @@ class Draft:
                 if (duplicate := self._move(index, moves, puts, is_cleared=storage in cleared)) is not None:
                     return duplicate
         commit = self._begin(transaction.user, transaction.comment, transaction.statements, transaction.origin)
+        if marks:
+            cleared += self._add_marks(commit, marks)
         for storage in dict.fromkeys(cleared):
             self._clear(storage, commit)
         items = list(puts.items())
@@ -351,6 +367,19 @@ class Draft:
                 await breathe(0)
             self._write(commit, dict(items[at : at + 256]), renewed)
         return commit.revision
+
+    def _add_marks(self, commit: _Commit, marks: list[str]) -> list[str]:
+        """Record the marks of a PURGE. Return the storages of dropped or unfinished indexes, which must be emptied
+        because nothing keeps their entries up to date."""
+        self._purge = commit, marks
+        storages = {one.storage for one in erasures.of_commit(marks, 0)}
+        # Other drafts may have copied the marked states, so they must conflict with this one.
+        self._markers |= storages
+        for storage in storages:
+            self.growth.setdefault(storage, EMPTY)
+        used = {index.storage for storage in storages for index in self._indexes_of(storage)}
+        indexes = [name for name in self._window.sizes if HIDDEN in name and name.partition(HIDDEN)[0] in storages]
+        return [name for name in indexes if name not in used]
 
     async def move(self, index: Stored, moves: Sequence[Move]) -> Duplicate | None:
         """Change entries of a new index in a commit of their own."""
@@ -395,8 +424,8 @@ class Draft:
         return commit
 
     def _clear(self, storage: str, commit: _Commit) -> None:
-        size = self._window.size(storage, self.base)
-        assert size is not None
+        # if the size is unknown, the storage has changed since, and the group will be refused
+        size = self._window.size(storage, self.base) or EMPTY
         self.growth[storage], self._since[storage] = plus(EMPTY, size, -1), commit.revision
         self.spans.add(span_of(storage))
         self._markers.add(storage)
@@ -451,6 +480,9 @@ class Draft:
         clears = [(name, one.revision - PROVISIONAL + len(first), one.user, one.comment) for name, one in self._clears]
         written = sorted([f"\0{name}", *places, *map(marker_of, self._markers)])
         group = Group(name, len(commits), written, encode(commits), self.growth, clears, self._first_expiry)
+        if self._purge is not None:
+            commit, marks = self._purge
+            group.purge = commit.revision - PROVISIONAL + len(first), marks
         if len(encode(group)) > RECORD_BYTES:
             raise too_large(RECORD_BYTES)
         storages = {

@@ -26,7 +26,7 @@ async def _groups(reader: Reader, storage: str, after: int, until: int) -> Async
     while True:
         for one in reversed(groups):
             if one.base < until and one.last > after and storage in one.group.sizes:
-                yield one
+                yield window.visible(one)
         if below <= after:
             return
         found, more = await patiently(reader.database.records_of, storage, after, below, True)
@@ -42,10 +42,16 @@ def _is_shown(storage: str, key: str, entry: WholeEntry | None) -> bool:
     return storage != SYSTEM_NAMESPACE or definitions.is_kept(key, entry)
 
 
+def erased_in(one: Logged, storage: str) -> dict[int, tuple[int, int]]:
+    """Return ``Summary.erased`` and ``Summary.erased_rows`` for each commit of a group that has erased changes."""
+    return {one.base + number: (count, rows) for number, name, count, rows in one.group.erased if name == storage}
+
+
 async def commits(reader: Reader, storage: str, after: int, until: int) -> AsyncIterator[list[Summary]]:
     prefix = f"{storage}\0"
     async for one in _groups(reader, storage, after, until):
         cleared = {clear.revision for name, clear in one.clears if name == storage}
+        erased = erased_in(one, storage)
         found = []
         for revision, meta, changed in reversed(one.decoded.commits):
             if not after < revision <= until:
@@ -59,7 +65,8 @@ async def commits(reader: Reader, storage: str, after: int, until: int) -> Async
                 if place.startswith(prefix) and _is_shown(storage, place[len(prefix) :], _pair(state)):
                     expired = type(state) is Removed and state.expired
                     commit.count(previous if was_there else None, _pair(state), expired=expired)
-            if commit.inserted or commit.updated or commit.deleted:
+            commit.erased, commit.erased_rows = erased.get(revision, (0, 0))
+            if commit.inserted or commit.updated or commit.deleted or commit.erased:
                 found.append(commit)
         yield found
 

@@ -196,10 +196,21 @@ class Database(Protocol):
         """Replace the values of the documents that still have these revisions. Return how many have changed."""
 
     async def rewrite_history(self, history: Sequence[Replaced]) -> None:
-        """Replace these states. Insert those that are missing, so that a later ``write`` cannot add them."""
+        """Replace these states. Insert those that are missing, so that a later ``write`` cannot add them, unless
+        ``seal`` already prevents that."""
 
     async def rewrite_record(self, record: Record) -> None:
-        """Replace the values in a record of the log, unless it was deleted."""
+        """Replace the values in a record of the log, unless it was deleted, or a later PURGE has rewritten it."""
+
+    async def seal(self, revision: int) -> None:
+        """Make MongoDB refuse new documents in ``pairs`` and ``history`` for the changes up to a revision. Otherwise a
+        slow server could apply an old record again, and bring erased states back."""
+
+    async def remove(self, pairs: Sequence[tuple[str, int]], history: Sequence[Replaced]) -> None:
+        """Delete these replaced states, and the documents of these places that still have these revisions."""
+
+    async def remove_cleared(self, cleared: Sequence[tuple[Span, int]]) -> None:
+        """Delete, in each range, the documents before a revision."""
 
     async def get(self, places: Sequence[str]) -> dict[str, bytes]: ...
 
@@ -233,6 +244,9 @@ class Database(Protocol):
     async def history(self, span: Span, revision: int, after: tuple[str, int], limit: int) -> list[Replaced]:
         """Return the next replaced states of a range that began up to a revision. They are ordered by place and
         ``until``, and come after these two of ``after``. Only an empty list means the end."""
+
+    async def history_of(self, places: Sequence[str], after: tuple[str, int]) -> list[Replaced]:
+        """Do the same as ``history`` for all replaced states of some places."""
 
     async def delete(self, slot: int, horizon: int, cleared: Sequence[tuple[Span, int]]) -> None:
         """Delete the records before ``slot``, the history and the tombstones up to the revision ``horizon``, and in

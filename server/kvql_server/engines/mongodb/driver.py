@@ -367,12 +367,45 @@ class Driver:
     async def rewrite_history(self, history: Sequence[Replaced]) -> None:
         for some in _portions(list(map(_history_document, history))):
             updates = [{"q": {"_id": one["_id"]}, "u": one, "upsert": True} for one in some]
-            if await self._change({"update": "history", "updates": updates}):
+            reply = await self._write({"update": "history", "updates": updates})
+            if any(one["code"] == _DUPLICATE for one in reply.get("writeErrors", ())):
                 raise Silent("another server inserted the same history records concurrently")
 
     async def rewrite_record(self, record: Record) -> None:
-        update = {"q": {"_id": record.slot, "t": record.time}, "u": {"$set": {"b": encode(record)}}}
+        same = {"_id": record.slot, "t": record.time, "w": {"$not": {"$gt": record.rewritten}}}
+        update = {"q": same, "u": {"$set": {"b": encode(record), "w": record.rewritten}}}
         await self._change({"update": "log", "updates": [update]})
+
+    async def seal(self, revision: int) -> None:
+        with pymongo.timeout(_LONG_CALL_S):
+            await self._raise_fence("pairs", "r", "$gt", revision)
+            await self._raise_fence("history", "u", "$gt", revision)
+
+    async def _raise_fence(self, name: str, field: str, operator: str, limit: int) -> None:
+        """Set a validator that refuses new documents with a lower value in a field, unless a stricter one is set."""
+        with self._translated():
+            options = await self._database[name].options()
+        # Setting the same limit again ensures that a majority has it, even if an earlier attempt was interrupted.
+        limit = max(limit, options.get("validator", {}).get(field, {}).get(operator, limit))
+        fence = {"validator": {field: {operator: limit}}, "validationLevel": "moderate", "writeConcern": _MAJORITY}
+        if "writeConcernError" in (reply := await self._command({"collMod": name, **fence})):
+            raise Silent(reply["writeConcernError"]["errmsg"])
+
+    async def remove(self, pairs: Sequence[tuple[str, int]], history: Sequence[Replaced]) -> None:
+        conditions: dict[str, list[Document]] = {
+            "history": [{"_id": _in_history(old.place, old.until)} for old in history],
+            "pairs": [{"_id": place, "r": revision} for place, revision in pairs],
+        }
+        for name, some in conditions.items():
+            if some:
+                await self._change({"delete": name, "deletes": [{"q": one, "limit": 1} for one in some]})
+
+    async def remove_cleared(self, cleared: Sequence[tuple[Span, int]]) -> None:
+        with pymongo.timeout(_LONG_CALL_S):
+            for span, revision in cleared:
+                # a deletion can miss documents whose range moves meanwhile, and these would become pairs again
+                while await self._find("pairs", condition := within(span) | {"r": {"$lt": revision}}, "_id", limit=1):
+                    await self._change({"delete": "pairs", "deletes": [{"q": condition, "limit": 0}]})
 
     async def get(self, places: Sequence[str]) -> dict[str, bytes]:
         found = await self._find("pairs", {"_id": places[0] if len(places) == 1 else {"$in": places}}, "e")
@@ -453,6 +486,13 @@ class Driver:
     async def history(self, span: Span, revision: int, after: tuple[str, int], limit: int) -> list[Replaced]:
         low, high = map(_history_edge, span)
         condition = {"_id": {"$gte": low, "$gt": _in_history(*after), "$lt": high}, "r": {"$lte": revision}}
+        return await self._history(condition, limit)
+
+    async def history_of(self, places: Sequence[str], after: tuple[str, int]) -> list[Replaced]:
+        ranges = [within((_in_history(place, 0), place + "\1")) for place in places]
+        return await self._history({"$or": ranges, "_id": {"$gt": _in_history(*after)}}, _WRITES_MAX)
+
+    async def _history(self, condition: Document, limit: int) -> list[Replaced]:
         more = {"sort": {"_id": 1}, "hint": {"_id": 1}, "limit": limit, "batchSize": limit}
         found, _ = await self._read({"find": "history", "filter": condition, **more}, "pairs", "e")
         return [Replaced(one["_id"].rpartition("\0")[0], one["r"], one["u"], one["e"]) for one in found]
@@ -461,16 +501,11 @@ class Driver:
         deleted = [("log", {"_id": {"$lt": slot}}), ("history", {"u": {"$lte": horizon}})]
         deleted += [("pairs", {"d": {"$lte": horizon}})]
         with pymongo.timeout(_LONG_CALL_S):
-            for name, rule in (("log", {"_id": {"$gte": slot}}), ("pairs", {"r": {"$gt": horizon}})):
-                fence = {"validator": rule, "validationLevel": "moderate", "writeConcern": _MAJORITY}
-                if "writeConcernError" in (reply := await self._command({"collMod": name, **fence})):
-                    raise Silent(reply["writeConcernError"]["errmsg"])
+            await self._raise_fence("log", "_id", "$gte", slot)
+            await self._raise_fence("pairs", "r", "$gt", horizon)
             for name, condition in deleted:
                 await self._change({"delete": name, "deletes": [{"q": condition, "limit": 0}]})
-            for span, revision in cleared:
-                # a deletion can miss documents whose range moves meanwhile, and these would become pairs again
-                while await self._find("pairs", condition := within(span) | {"r": {"$lt": revision}}, "_id", limit=1):
-                    await self._change({"delete": "pairs", "deletes": [{"q": condition, "limit": 0}]})
+        await self.remove_cleared(cleared)
 
 
 def _document(pair: Pair) -> Document:

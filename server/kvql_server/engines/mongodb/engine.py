@@ -24,11 +24,11 @@ from kvql_server.engines.mongodb.applying import Applier
 from kvql_server.engines.mongodb.cached_reads import InMemory
 from kvql_server.engines.mongodb.commit_validation import Draft
 from kvql_server.engines.mongodb.database import Database, Header, patiently, started
-from kvql_server.engines.mongodb.indexes import HIDDEN, Move, Stored, StoredIndexes
+from kvql_server.engines.mongodb.indexes import Move, Stored, StoredIndexes
 from kvql_server.engines.mongodb.log import Log, check_clock
 from kvql_server.engines.mongodb.reading import Reader
 from kvql_server.engines.mongodb.recent_log_cache import Logged, Window
-from kvql_server.engines.mongodb.records import EMPTY, NEVER, Checkpoint, Record, encode, plus, span_of
+from kvql_server.engines.mongodb.records import EMPTY, HIDDEN, NEVER, Checkpoint, Record, encode, plus, span_of
 from kvql_server.engines.mongodb.sequencer import CLAIM_S, Proposal, Sequencer
 from kvql_server.engines.mongodb.snapshots import Snapshot
 from kvql_server.engines.mongodb.upkeep import Upkeep
@@ -139,6 +139,7 @@ class MongoEngine:
         keeps_purged_values=True,
         value_bytes_max=4 << 20,  # a record of the log has the old value and the new one, and perhaps an evicted one
         scrubs_rows=True,
+        erases_rows=True,
     )
     has_purged = False
     together = nullcontext()  # the group is one record already
@@ -559,9 +560,17 @@ class MongoEngine:
 
     # ── upkeep ────────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def expire(self) -> None:
-        if self.log.clock.now() >= self.window.due:
-            await self.chores.sweeping.ask(None)
+    def former(self, namespace: str, until: int, start: str, end: str | None) -> AsyncIterator[base.Page]:
+        return self.snapshot(until).former(namespace, start, end)
+
+    async def erase_rows(self, pause: base.Pause) -> None:
+        await self.chores.erasing.ask(None)
+
+    def repair_copies(self) -> list[str]:
+        return []
+
+    async def expire(self) -> bool:
+        return self.log.clock.now() >= self.window.due and await self.chores.sweeping.ask(None)
 
     async def evict(self, pairs: Sequence[base.Unchanged]) -> list[base.Unchanged]:
         draft = _DRAFT.get()
@@ -603,6 +612,7 @@ class MongoEngine:
         for calls in (log.confirming, log.polling, sequencer.sending, sequencer.ordering, self.reader.getting):
             calls.close()
         self.chores.sweeping.close()
+        self.chores.erasing.close()
         await log.database.close()
 
 

@@ -124,7 +124,7 @@ async def _grouped(
     with window.pinned():
         # the documents of these places may still show an older state
         recent = window.places(span, min(window.applied.last, choice.revision))
-        if len(recent) > _RECENT_MAX:
+        if len(recent) > _RECENT_MAX or choice.revision < window.purged(storage_of(span[0])):
             return None
         groups, others = await patiently(reader.database.totals, span, choice, by.by, by.summed, [*recent])
     places, firsts = sorted({*recent, *others, *[first for first, _ in groups]}), dict(groups)

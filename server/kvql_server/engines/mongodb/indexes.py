@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from hashlib import blake2b
-from typing import Any, Final, TypeAlias
+from typing import Any, TypeAlias
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Duplicate, WholeEntry
@@ -20,10 +20,8 @@ from kvql_server.engines.index_entries import END, Definition, Index, Search, en
 from kvql_server.engines.indexes import Indexes
 from kvql_server.engines.mongodb.database import Choice
 from kvql_server.engines.mongodb.reading import Reader
-from kvql_server.engines.mongodb.records import State, span_of
+from kvql_server.engines.mongodb.records import HIDDEN, State, span_of
 
-HIDDEN: Final = "\2"
-"""The character between the storage of a namespace and the hash of the name of an index."""
 Move: TypeAlias = tuple[str, Any, Any]
 """A key with its old and its new pair. Each is None, or has ``value`` and ``expires_at``."""
 _BATCH, _ROUNDS_MAX = 1000, 8
@@ -132,10 +130,11 @@ class StoredIndexes(Indexes):
                 index.duplicates, index.twice = 1, duplicate.other
 
     async def moves(self, index: Stored, until: int) -> list[Move] | None:
-        """Return the changes that a new index lacks at a revision, or None if one of its storages was emptied."""
+        """Return the changes that a new index lacks at a revision, or None if one of its storages was emptied or
+        purged."""
         reader, window, namespace = self._reader, self._reader.window, index.namespace
         since, cut = window.cleared(namespace, until), len(namespace) + 1
-        if since > index.filled or window.cleared(index.storage, until):
+        if max(since, window.purged(namespace)) > index.filled or window.cleared(index.storage, until):
             return None
         places = {place async for some in reader.changes(span_of(namespace), index.filled, until) for place in some}
         old, new = await reader.states(places, index.filled), await reader.states(places, until)

@@ -50,10 +50,12 @@ class Reader:
         known = {place: window.state(place, revision) for place in places if place in touched}
         if not asked:
             return await self._older(known | stored, revision)
-        with window.pinned():
+        with window.pinned() as slot:
             found = await self.getting.ask(asked)
             fetched: States = {place: state_of(found[place]) if place in found else None for place in asked}
             await self._follow(fetched)
+            if window.floor.slot > slot:
+                return await self.states(places, revision)
             for place, state in fetched.items():
                 if place in touched:
                     known[place] = window.state(place, revision)
@@ -67,15 +69,15 @@ class Reader:
         await self.log.reach(revision=max([state.revision for state in fetched.values() if state], default=0))
 
     async def _older(self, states: States, revision: int) -> States:
-        """Replace the states that are newer than ``revision`` by those in the history."""
+        """Replace the states that are newer than ``revision`` by those in the history, and hide the erased ones."""
         if revision >= self.window.floor.last and revision >= self.window.head.horizon:
-            return states
+            return self.window.purges.hide(states)
         newer = [place for place, state in states.items() if state is not None and state.revision > revision]
         for at in range(0, len(newer), _EARLIER_MAX):
             found = await patiently(self.database.earlier, some := newer[at : at + _EARLIER_MAX], revision)
             states |= {place: state_of(found[place]) if place in found else None for place in some}
         await self.check_horizon(revision)
-        return states
+        return self.window.purges.hide(states)
 
     async def check_horizon(self, revision: int) -> None:
         """Raise ``Compacted`` if states of this revision may have been deleted. Call this after fetching them."""
@@ -120,12 +122,14 @@ class Reader:
         most = min(limit, self.page_size(storage_of(low)))
         limit = min(most, first)
         while low < high:
-            with window.pinned():
+            with window.pinned() as slot:
                 applied = window.applied.last
                 found, more = await patiently(self.database.scan, (low, high), choice, limit, reverse)
                 part = (low, high) if not more else (min(found), high) if reverse else (low, max(found) + "\0")
                 states: States = {place: state_of(data) for place, data in found.items()}
                 await self._follow(states)
+                if window.floor.slot > slot:
+                    continue
                 # an older change is in the documents, or ``choice`` has left it out; a newer one may be in neither
                 recent = window.places(part, min(applied, choice.revision))
                 states |= {place: window.state(place, choice.revision) for place in recent}
@@ -177,7 +181,8 @@ class Reader:
             while left and (not found or left[-1] <= (found[-1].place, found[-1].revision)):
                 page[left[-1]] = known.pop(left[-1])
                 left.pop()
-            yield [(place, page[place, at]) for place, at in sorted(page) if at <= revision and present.get(place)]
+            shown = [(place, at) for place, at in sorted(page) if at <= revision and present.get(place)]
+            yield [(place, self.window.purges.kept(place, page[place, at])) for place, at in shown]
             if not found:
                 return
             after = found[-1].place, found[-1].until
@@ -187,11 +192,13 @@ class Reader:
         """Return places of a range that have probably expired, and a time up to ``until`` before which no other one
         expires."""
         window = self.window
-        with window.pinned():
+        with window.pinned() as slot:
             applied = window.applied.last
             found = await patiently(self.database.expiring, span, -NEVER, now, EXPIRING_MAX)
             bound = found[-1][0] if len(found) == EXPIRING_MAX else until
             found += await patiently(self.database.expiring, span, now, until, 1)
+            if window.floor.slot > slot:
+                return await self.expiring(span, now, until)
             times = {place: time for time, place in found}
             for place in [place for place in times if place in window.touched and times[place] <= now]:
                 times[place] = self._expiry(place)

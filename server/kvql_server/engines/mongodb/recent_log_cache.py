@@ -10,11 +10,13 @@ from bisect import bisect_right
 from collections import Counter, deque
 from collections.abc import Iterator
 from contextlib import contextmanager
+from copy import copy
 from operator import attrgetter
 from typing import Final
 
-from kvql_server.engines.base import Removed
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Removed
 from kvql_server.engines.mongodb import records
+from kvql_server.engines.mongodb.purges import Purge, Purges
 from kvql_server.engines.mongodb.records import EMPTY, Checkpoint, Decoded, Group, Record, Size, Span, State, plus
 from kvql_server.engines.mongodb.state_cache import StateCache
 
@@ -29,7 +31,7 @@ _LAST, _SLOT, _REVISION = attrgetter("last"), attrgetter("slot"), attrgetter("re
 class Logged:
     """A group with its position in the log. Its commits have the revisions after ``base``, up to ``last``."""
 
-    __slots__ = ("_decoded", "base", "group", "last", "slot", "time")
+    __slots__ = ("_decoded", "base", "group", "last", "rewritten", "slot", "time")
 
     def __init__(self, group: Group, record: Record, base: int) -> None:
         self.group, self.slot, self.time, self.base, self.last = (
@@ -39,6 +41,7 @@ class Logged:
             base,
             base + group.commits,
         )
+        self.rewritten = record.rewritten
         self._decoded: Decoded | None = None
 
     @property
@@ -85,6 +88,8 @@ class Window:
         """The states of some places at ``floor``. It is valid only for places that are not in ``touched``."""
         self.has_dropped_columns = False
         """Whether upkeep may rewrite stored rows, to erase their dropped columns."""
+        self.purges = Purges()
+        self._purged: dict[str, int] = {}
         self._changed: dict[str, int] = {}
         self._begun = head.last
         self._pins = Counter[int]()
@@ -104,13 +109,25 @@ class Window:
                     del self.sizes[storage]
             for storage, clear in one.clears:
                 self.clears.setdefault(storage, []).append(clear)
+            if one.group.purge is not None:
+                self.purges.add(Purge(record, one.group, one.base))
+            if one.group.purge is not None or record.rewritten:
+                storages = one.group.sizes.keys() - {SYSTEM_NAMESPACE}
+                self._purged |= {name: max(self.purged(name), record.last, record.rewritten) for name in storages}
         if record.swept > self.head.swept:
             self._forget(record.swept)
+        if record.erased > self.head.erased or record.rewritten:
+            self.cache.clear()
         self.groups += groups
         self.records.append(record)
         self.head = record
         self.lag_bytes += (size := weight(record))
         self._bytes += size
+        if record.rewritten:
+            # The changes of erased keys are missing, so the earlier records would show outdated states of these keys.
+            # PURGE only rewrites applied records, so the collections can take their place.
+            self.advance(record.slot)
+            self._drop(record.slot, 0)
         return groups
 
     def _forget(self, swept: int) -> None:
@@ -126,6 +143,8 @@ class Window:
                 del self.clears[storage]
                 is_cache_outdated = True
         self._changed = {storage: last for storage, last in self._changed.items() if last > swept}
+        self._purged = {storage: last for storage, last in self._purged.items() if last > swept}
+        self.purges.forget(min(swept, self.floor.last, self.head.erased))
         self._begun = max(self._begun, swept)
         if is_cache_outdated:
             self.cache.clear()
@@ -140,8 +159,12 @@ class Window:
         while self.applied.slot < min(slot, self.head.slot):
             self.applied = self.record(self.applied.slot + 1)
             self.lag_bytes -= weight(self.applied)
-        last, count, touched = min([self.applied.slot, *self._pins]), 0, self.touched
-        while self.floor.slot < last and (self._bytes > KEPT_BYTES or self.floor.last < self.head.swept):
+        self._drop(min([self.applied.slot, *self._pins]), KEPT_BYTES)
+
+    def _drop(self, last: int, kept_bytes: int) -> None:
+        """Remove the oldest records, at most up to the slot ``last``, until the others weigh only ``kept_bytes``."""
+        count, touched = 0, self.touched
+        while self.floor.slot < last and (self._bytes > kept_bytes or self.floor.last < self.head.swept):
             self.floor = self.records.popleft()
             self._bytes -= weight(self.floor)
             count += len(self.floor.groups)
@@ -153,12 +176,15 @@ class Window:
         del self.groups[:count]
 
     @contextmanager
-    def pinned(self) -> Iterator[None]:
-        """Keep the records that are not applied yet, because a read that begins now may not see their changes."""
+    def pinned(self) -> Iterator[int]:
+        """Keep the records that are not applied yet, because a read that begins now may not see their changes.
+
+        Yield the applied slot. A record that PURGE has rewritten can still move ``floor`` beyond that slot, and the
+        read must then be repeated."""
         slot = self.applied.slot
         self._pins[slot] += 1
         try:
-            yield
+            yield slot
         finally:
             self._pins[slot] -= 1
             if not self._pins[slot]:
@@ -196,6 +222,21 @@ class Window:
     def changed(self, storage: str) -> int:
         """Return a revision after which the storage has not changed."""
         return self._changed.get(storage, self._begun)
+
+    def purged(self, storage: str) -> int:
+        """Return the revision up to which a recent PURGE has changed the history of a storage, or 0. At earlier
+        revisions, the storage's size and indexes no longer match its pairs."""
+        return self._purged.get(storage, 0)
+
+    def visible(self, one: Logged) -> Logged:
+        """Return a group without the changes that PURGE has erased."""
+        group = self.purges.cleaned(one.group, one.base, one.time, one.rewritten)
+        if group is one.group:
+            return one
+        clean = copy(one)
+        clean.group = group
+        clean._decoded = None
+        return clean
 
     def cleared(self, storage: str, revision: int) -> int:
         """Return the last commit up to ``revision`` that emptied the storage, or 0. Older states do not count."""

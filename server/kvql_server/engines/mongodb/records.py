@@ -7,7 +7,7 @@ body has no revisions and no time, because only its position in the log decides 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from decimal import Decimal
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -20,6 +20,8 @@ from kvql_server.engines.entries import Meta
 NEVER: Final = 2**63 - 1
 RECORD_BYTES: Final = 15_000_000
 """The maximum size of a record. MongoDB allows a document 16 MiB."""
+HIDDEN: Final = "\2"
+"""The character between the storage of a namespace and the hash of the name of an index."""
 _JSON, _DECIMAL = 1, 2
 
 State: TypeAlias = WholeEntry | Removed
@@ -63,6 +65,11 @@ class Group(msgspec.Struct, array_like=True, gc=False):
     clears: list[tuple[str, int, str, str]] = []
     """The storages that it empties, each with the number, user and comment of the commit."""
     first_expiry: int = NEVER
+    purge: tuple[int, list[str]] | None = None
+    """The number and the marks of a commit by PURGE, until the marked states have left the database."""
+    erased: list[tuple[int, str, int, int]] = []
+    """What remains of erased changes: the number of a commit, a storage, the number of changes, and how many more of
+    them had created a pair than had removed one."""
 
     def within(self, span: Span) -> list[str]:
         return self.written[bisect_left(self.written, span[0]) : bisect_left(self.written, span[1])]
@@ -80,6 +87,10 @@ class Record(msgspec.Struct, array_like=True, gc=False):
     swept: int
     """Up to this revision, they are deleted."""
     groups: list[Group]
+    erased: int = 0
+    """The states that any PURGE up to this revision has marked are gone from the database."""
+    rewritten: int = 0
+    """If PURGE has rewritten this record: the ``last`` revision of the record of the latest such PURGE."""
 
 
 class Checkpoint(msgspec.Struct, array_like=True):
@@ -154,10 +165,29 @@ def decoded(group: Group, revision: int, now: int) -> Decoded:
                 state = WholeEntry(value, revision, version, created_at or now, now, user, comment, expires_at)
             else:
                 state = Removed(revision, now, user, comment, expired)
-            own.append(Changed(place, state, chain[-1], was_there, *facts))
+            # a later change has its own previous state if PURGE has erased the change that wrote this state
+            previous = _unpacked(before) if before and len(chain) > 1 else chain[-1]
+            own.append(Changed(place, state, previous, was_there, *facts))
             chain.append(state)
         out.commits.append((revision, Meta(now, user, comment, *described), own))
     return out
+
+
+def body_of(commits: Iterable[tuple[int, Meta, list[Changed]]]) -> bytes:
+    """Encode commits as the body of a group. This is the inverse of ``decoded``."""
+    newest: dict[str, State] = {}
+    body = []
+    for _, meta, changed in commits:
+        changes = []
+        for place, state, previous, was_there, facts in changed:
+            before = None if previous is None or previous == newest.get(place) else packed(previous)
+            newest[place] = state
+            fields = packed_value(state.value), state.version, state.created_at, state.expires_at
+            change = place, *fields, before, was_there
+            changes.append((*change, facts) if facts else change)
+        expired = any(type(one.state) is Removed and one.state.expired for one in changed)
+        body.append((meta.user, meta.comment, expired, changes, meta.statements, meta.origin))
+    return encode(body)
 
 
 def edited(group: Group, revision: int, storage: str, edit: Callable[[Any, int], Any]) -> Group:

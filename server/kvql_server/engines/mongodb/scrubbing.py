@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
-from itertools import pairwise
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -90,9 +89,8 @@ def _replaced(record: Record, storage: str, dropped: int) -> list[Replaced]:
     """Return the rows from before the revision ``dropped`` that a record has replaced."""
     found = []
     for one in logged(record):
-        for place, chain in one.decoded.chains.items():
-            for old, new in pairwise(chain):
-                assert new is not None
+        for _, _, changed in one.decoded.commits:
+            for place, new, old, *_ in changed:
                 if type(old) is WholeEntry and old.revision < dropped and storage_of(place) == storage:
                     found.append(Replaced(place, old.revision, new.revision, encode(packed(old))))
     return found

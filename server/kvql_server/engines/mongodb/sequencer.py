@@ -53,6 +53,7 @@ class Proposal(msgspec.Struct, array_like=True):
     """Whether a silent sequencer may have a copy. Then a refusal must be recorded, so that the copy cannot land."""
     horizon: int = 0
     swept: int = 0
+    erased: int = 0
 
 
 class _Message(msgspec.Struct, array_like=True):
@@ -202,9 +203,11 @@ class Sequencer:
                 insort(written, f"\0{group.id}")
         horizon = max(head.horizon, *[proposal.horizon for proposal in proposals])
         swept = max(head.swept, *[proposal.swept for proposal in proposals])
-        if groups or (horizon, swept) != (head.horizon, head.swept):
+        erased = max(head.erased, *[proposal.erased for proposal in proposals])
+        if groups or (horizon, swept, erased) != (head.horizon, head.swept, head.erased):
             last = head.last + sum([group.commits for group in groups])
-            await self._log.append(Record(head.slot + 1, last, now, self.name or head.by, horizon, swept, groups))
+            by = self.name or head.by
+            await self._log.append(Record(head.slot + 1, last, now, by, horizon, swept, groups, erased))
 
     def _claim(self, proposal: Proposal) -> None:
         if proposal.claimant and (proposal.group or proposal.spans):

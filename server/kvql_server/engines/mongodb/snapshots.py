@@ -6,9 +6,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from kvql_server.engines import base
 from kvql_server.engines.base import Entry, Order, Page, Removed, WholeEntry
+from kvql_server.engines.entries import Meta
 from kvql_server.engines.index_entries import Found, Search, escaped, unescaped
+from kvql_server.engines.journal_records import Step, page_of
 from kvql_server.engines.mongodb import commits, filtering
 from kvql_server.engines.mongodb.database import Choice
 from kvql_server.engines.mongodb.indexes import StoredIndexes
@@ -43,13 +47,17 @@ class Snapshot(base.Snapshot):
     def _span(self, namespace: str, start: str, end: str | None) -> Span:
         return span_of(namespace, start, end)
 
+    def _is_purged_later(self, namespace: str) -> bool:
+        return self.revision < self._reader.window.purged(namespace)
+
     def _choice(self, namespace: str, tests: Sequence[Test] = ()) -> Choice:
         return Choice(self._reader.window.cleared(namespace, self.revision), self.revision, tests, needs_removals=False)
 
     async def get(self, namespace: str, key: str) -> Entry | None:
         window, place = self._reader.window, f"{namespace}\0{key}"
         # most reads are for the catalog, which is in the cache
-        if place in window.cache and place not in window.touched and self.revision >= window.floor.last:
+        is_cached = place in window.cache and place not in window.touched and place not in window.purges.by_place
+        if is_cached and self.revision >= window.floor.last:
             state = window.cache.use(place)
         else:
             state = (await self._reader.states((place,), self.revision))[place]
@@ -100,14 +108,14 @@ class Snapshot(base.Snapshot):
         return changed if changed <= self.revision else None
 
     async def count(self, namespace: str, pause: base.Pause = base.at_once) -> int:
-        size = self._reader.window.size(namespace, self.revision)
+        size = None if self._is_purged_later(namespace) else self._reader.window.size(namespace, self.revision)
         if size is not None and (not size[2] or self.time < self._due):
             return size[0]
         return await super().count(namespace, pause)
 
     async def find(self, namespace: str, search: Search) -> Found | None:
         index = self._indexes.declared.get(namespace, {}).get(search.name)
-        if index is None:
+        if index is None or self._is_purged_later(namespace):
             return None
         entries: list[tuple[str, Any]] = []
         choice = self._choice(index.storage)
@@ -166,8 +174,43 @@ class Snapshot(base.Snapshot):
     async def history(
         self, namespace: str, start: str = "", end: str | None = None, after: int = 0
     ) -> AsyncIterator[Page]:
-        reader, cut = self._reader, len(namespace) + 1
         oldest = max(after, (await self._oldest(namespace))[0])
+        present = None  # the key of the last state, unless that was a removal
+        async for page in self._states(namespace, start, end, oldest):
+            found = []
+            for key, state in page:
+                # an erased state looks like a removal, which is only shown if it ends a state that is kept
+                if type(state) is WholeEntry or key == present:
+                    found.append((key, state))
+                present = key if type(state) is WholeEntry else None
+            yield Page.of(found)
+
+    async def former(self, namespace: str, start: str, end: str | None) -> AsyncIterator[Page]:
+        """Carry out ``Erasing.former``. This includes the states whose history has ended but which are still stored."""
+        last: list[tuple[str, Any]] = []
+        async for page in self._states(namespace, start, end, 0):
+            states = [*last, *page]
+            last = states[-1:]
+            steps = []
+            for (key, old), (next_key, new) in pairwise(states):
+                if key == next_key and type(old) is WholeEntry:
+                    meta = Meta(new.updated_at, new.updated_by, new.comment)
+                    steps.append(Step(new.revision, meta, key, new if type(new) is WholeEntry else None, old))
+            yield page_of(steps if namespace == base.SYSTEM_NAMESPACE else await self._with_facts(namespace, steps))
+
+    async def _with_facts(self, namespace: str, steps: list[Step]) -> list[Step]:
+        """Add the facts, which only the log has, to steps that are ordered by key."""
+        revisions = [step.revision for step in steps if step.entry is not None]
+        if not revisions:
+            return steps
+        keys = steps[0].key, steps[-1].key + "\0"
+        pages = commits.facts(self._reader, namespace, min(revisions) - 1, max(revisions), *keys)
+        facts = {(one.key, one.revision): one.text async for page in pages for one in page}
+        return [replace(step, facts=facts.get((step.key, step.revision), "")) for step in steps]
+
+    async def _states(self, namespace: str, start: str, end: str | None, oldest: int) -> AsyncIterator[Page]:
+        """Yield the states of a range by key and revision, without those that had ended at the revision ``oldest``."""
+        reader, cut = self._reader, len(namespace) + 1
         clears = [one for one in reader.window.clears.get(namespace, ()) if one.revision <= self.revision]
         span = span_of(namespace, start, end)
         async for part, states in reader.pages(span, Choice(0, self.revision), limit=_HISTORY_KEYS):

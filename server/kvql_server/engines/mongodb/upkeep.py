@@ -7,17 +7,18 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines import base
-from kvql_server.engines.mongodb import reading, scrubbing
+from kvql_server.engines.mongodb import erasing, reading, scrubbing
 from kvql_server.engines.mongodb.commit_validation import Draft
 from kvql_server.engines.mongodb.database import Gathered, patiently, started
-from kvql_server.engines.mongodb.indexes import HIDDEN
-from kvql_server.engines.mongodb.records import EVERYWHERE, NEVER, encode, span_of, storage_of
+from kvql_server.engines.mongodb.purges import Purge
+from kvql_server.engines.mongodb.records import EVERYWHERE, HIDDEN, NEVER, encode, span_of, storage_of
 from kvql_server.engines.mongodb.sequencer import Proposal
 
 if TYPE_CHECKING:
@@ -28,12 +29,16 @@ POLL_S, WATCHED_POLL_S, APPLY_S, SWEEP_S, SAVE_S, CHECK_S = 0.25, 0.05, 0.2, 0.1
 OVERDUE_US: Final = 2_000_000
 DELETE_US: Final = 600_000_000
 """The interval at which old states are deleted."""
+ANNOUNCE_S: Final = 2 * POLL_S
+"""For how long the marks of a PURGE stay in the log at least."""
+ERASE_OVERDUE_S: Final = 20.0
 
 
 class Upkeep:
     def __init__(self, engine: MongoEngine) -> None:
         self._engine, self._log, self._window, self._clock = engine, engine.log, engine.log.window, engine.log.clock
         self.sweeping: Gathered[None, bool] = Gathered(self._sweep)
+        self.erasing: Gathered[None, None] = Gathered(self._erase)
         self._saved = self._window.applied.slot
         self._begun_us = self._clock.steady()
         """When this server last tried to delete old states, or saw another one begin."""
@@ -52,6 +57,7 @@ class Upkeep:
             self._maintains = True
             self._repeat(self._sweep_if_due, lambda: SWEEP_S)
             self._repeat(self._delete_if_due, lambda: SAVE_S)
+            self._repeat(self._erase_if_overdue, lambda: SAVE_S)
 
     def _repeat(self, step: Callable[[], Awaitable[bool | None]], pause_s: Callable[[], float]) -> None:
         async def run() -> None:
@@ -80,7 +86,8 @@ class Upkeep:
             await self.save()
 
     async def save(self) -> None:
-        if (slot := self._window.applied.slot) > self._saved:
+        # A server that starts must still read the record of an unfinished PURGE, to learn what to hide.
+        if (slot := self._window.applied.slot) > self._saved and not self._unfinished:
             await self._log.change(self._log.database.save, slot, encode(self._window.checkpoint()))
             self._saved = slot
 
@@ -112,6 +119,29 @@ class Upkeep:
             await self._log.change(self._log.database.unexpire, cleared, revision)
         return len(due) == most
 
+    # ── erasing ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def _unfinished(self) -> list[Purge]:
+        return self._window.purges.after(self._window.head.erased)
+
+    async def _erase_if_overdue(self) -> None:
+        """Finish a PURGE whose server seems to have stopped."""
+        wait_s = ERASE_OVERDUE_S * (1 if self._engine.sequencer.leads else 3)
+        if any(time.monotonic() > purge.seen_s + wait_s for purge in self._unfinished):
+            await self.erasing.ask(None)
+
+    async def _erase(self, _: object) -> None:
+        """Remove the states that the unfinished purges have marked from the database, oldest purge first."""
+        for purge in self._unfinished:
+            # Let the other servers read the marks before these are removed, so that their watches learn the keys.
+            await asyncio.sleep(purge.seen_s + ANNOUNCE_S - time.monotonic())
+            if purge.last > self._window.head.erased:
+                await self._engine.applier.apply_until(purge.slot)
+                await erasing.erase(self._log, purge)
+            while purge.last > self._window.head.erased:  # a server that has just stopped sequencing ignores this
+                await self._engine.sequencer.sending.ask(Proposal(self._window.head.slot, erased=purge.last))
+
     # ── deleting ──────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _delete_if_due(self) -> None:
@@ -130,6 +160,8 @@ class Upkeep:
         await self._log.current()
         if any(engine.scrubs.values()):  # the index of a dropped column is deleted a period after it was emptied
             await engine.drafted(partial(self._empty_unused_indexes, horizon=window.head.swept))
+        if self._unfinished:  # it holds back the checkpoint
+            return None
         applied = window.applied
         await self.save()  # a server that starts reads the log from the checkpoint
         found = await patiently(self._log.database.record_at, self._clock.now() - engine.longest_us)
@@ -145,6 +177,7 @@ class Upkeep:
         last = {storage: window.cleared(storage, horizon) for storage in window.clears}
         cleared = [(span_of(storage), revision) for storage, revision in last.items() if revision > window.head.swept]
         await self._log.change(self._log.database.delete, slot, horizon, cleared)
+        await self.erasing.ask(None)  # otherwise scrubbing could write erased states back
         await self._scrub(horizon)
         await engine.sequencer.sending.ask(Proposal(window.head.slot, swept=horizon))
         await engine.drafted(partial(self._empty_unused_indexes, horizon=horizon))

@@ -8,6 +8,7 @@ from typing import Any, Final, TypeVar
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Change, Commit, Removed, WholeEntry
+from kvql_server.engines.mongodb.commits import erased_in
 from kvql_server.engines.mongodb.database import Choice, patiently, started
 from kvql_server.engines.mongodb.reading import Reader
 from kvql_server.engines.mongodb.recent_log_cache import Logged, logged
@@ -86,6 +87,8 @@ class Watches:
         return [one for record in found for one in logged(record)], found[-1].last if more else until
 
     async def _commits(self, one: Logged, storage: str, seen: int) -> AsyncIterator[Commit]:
+        one = self._window.visible(one)
+        erased = erased_in(one, storage)
         prefix, cleared = f"{storage}\0", {clear.revision for name, clear in one.clears if name == storage}
         for revision, meta, changed in one.decoded.commits:
             if revision <= seen:
@@ -98,8 +101,10 @@ class Watches:
                     expired = type(state) is Removed and state.expired
                     changes.append(Change(place[len(prefix) :], None if is_gone else state, old, expired))
             changes += [Change(place[len(prefix) :], None, old) for place, old in before.items()]
-            if changes:
-                yield Commit(revision, one.time, meta.user, meta.comment, changes)
+            if changes or revision in erased:
+                _, rows = erased.get(revision, (0, 0))
+                told = self._window.purges.told(revision, storage)
+                yield Commit(revision, one.time, meta.user, meta.comment, changes, rows, told)
 
     async def _before(self, storage: str, revision: int) -> dict[str, WholeEntry]:
         """Return the pairs that the commit ``revision`` has removed when it emptied the storage."""

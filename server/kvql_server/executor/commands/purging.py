@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 from kvql import errors
 from kvql.result import Notice, Result
-from kvql_server.engines import admin_interface, base
+from kvql_server.engines import admin_interface, base, peers
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.idempotency import Key, Remembered
 from kvql_server.transaction import Transaction
@@ -25,7 +25,9 @@ async def carry_out(call: Call, statement: Statement, autocommit: Autocommit) ->
         return result
 
     engine = admin_interface.erasing(call.engine)
-    while engine is not None and call.engine.expire_due():  # an expired pair is found as a deleted one
+    shared = peers.of(call.engine)
+    # an expired pair is found as a deleted one
+    while engine is not None and (call.engine.expire_due() if shared is None else await shared.expire()):
         await call.work.turn()
     result = await autocommit(call, without_notices, Key.of(call))
     assert engine is not None  # otherwise the statement has refused
@@ -36,5 +38,19 @@ async def carry_out(call: Call, statement: Statement, autocommit: Autocommit) ->
         raise errors.error(
             errors.DISK_FULL, message, hint="the server will erase the values once the disk problem is fixed"
         ) from e
-    result.notices = notices
+    except base.Unreachable as e:
+        message = "the rows were purged, but the store became unreachable before all their values were removed from it"
+        hint = "the servers will remove the values once they can reach the store; to be sure, run the statement again"
+        raise errors.error(errors.OUTCOME_UNKNOWN, message, hint=hint) from e
+    result.notices = [*notices, *_remaining_values(call.engine.abilities)]
     return result
+
+
+def _remaining_values(abilities: base.Abilities) -> list[Notice]:
+    """Return a notice if the underlying database keeps copies that KVQL can't remove."""
+    if not abilities.keeps_purged_values:
+        return []
+    if abilities.rewrites_files:
+        message = "purged values remain in etcd's older revisions until etcd is compacted"
+        return [Notice(message, "to remove them sooner, compact and defragment etcd")]
+    return [Notice("purged values remain in MongoDB's oplog until newer writes replace them")]

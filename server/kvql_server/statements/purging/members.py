@@ -13,7 +13,7 @@ from kvql_server.collections import layout
 from kvql_server.collections.rows import pair_range
 from kvql_server.engines.admin_interface import Erasing
 from kvql_server.engines.base import members_storage
-from kvql_server.engines.erasures import Erasure
+from kvql_server.engines.erasures import OWN_COMMIT, Erasure
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model.validation import is_head
 from kvql_server.sql.expressions.access_path import Path
@@ -53,7 +53,11 @@ class MemberErasure:
         async for page in self._engine.former(self._storage, past.snapshot.revision, start, end):
             await past.work.turn()
             for key, step in page:
-                if self._add(key, step.previous.revision) and self._is_kept(key, step.previous.revision):
+                if not self._add(key, step.previous.revision):
+                    continue
+                if step.entry is None:
+                    self._found[key].removals.append(step.revision)
+                if self._is_kept(key, step.previous.revision):
                     self._found[key].transitions.append(step.revision)
         async for page in past.snapshot.scan(self._storage, start, end):
             await past.work.turn()
@@ -61,6 +65,7 @@ class MemberErasure:
                 # also the members of a head that has just expired
                 if not self._is_kept(key, entry.revision) and self._add(key, entry.revision):
                     self._transaction.delete(self._storage, key, effect=None)
+                    self._found[key].removals.append(OWN_COMMIT)
 
     def _is_kept(self, key: str, revision: int) -> bool:
         """Return whether a state belongs to a collection that stays."""

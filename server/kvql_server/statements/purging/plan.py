@@ -255,6 +255,7 @@ class Plan:
 
         for life in self.lives:
             of(life.key).states.append((life.first, life.last.revision))
+            of(life.key).removals.append(OWN_COMMIT if life.end == NOW else life.end)
             if (later := self._successors[life]) is not None and later not in self.lives:
                 of(later.key).unlinked.append(life.end)
         for key, revisions in self._arrivals.items():

@@ -171,7 +171,7 @@ class _Purge:
         for key, of_key in gaps.items():
             await past.work.turn()
             await erased_versions.record(transaction, past.storage, key, of_key, oldest)
-        await stored_results.erase(transaction, self._call, [plan])
+        await stored_results.erase(transaction, self._call, self._engine, [plan])
         await erased.note(transaction)
         return result
 
@@ -290,7 +290,7 @@ class _Purge:
                 gone.update([key for key in named - gone if await transaction.get(self._name, key) is None])
             await erased_versions.forget(transaction, plan.past.storage, gone)
             await read_digest_recording.erase(transaction, plan.past.storage, keys)
-        await stored_results.erase(transaction, self._call, plans)
+        await stored_results.erase(transaction, self._call, self._engine, plans)
         await erased.note(transaction)
 
     async def _mark_states(self, plan: Plan, kept: Sequence[Life] = ()) -> set[str]:

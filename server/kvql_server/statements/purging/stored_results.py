@@ -7,7 +7,9 @@ from collections.abc import Iterable
 from typing import Final
 
 from kvql.values import Json
+from kvql_server.engines.admin_interface import Erasing
 from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.erasures import Erasure
 from kvql_server.model.permitted_key_ranges import prefix_end
 from kvql_server.request import idempotency
 from kvql_server.request.context import Call
@@ -41,7 +43,7 @@ class _Traces:
         return len(self.texts) > _TEXTS_MAX or any(text in reply for text in self.texts)
 
 
-async def erase(transaction: Transaction, call: Call, plans: Iterable[Plan]) -> None:
+async def erase(transaction: Transaction, call: Call, engine: Erasing, plans: Iterable[Plan]) -> None:
     traces = _Traces()
     for plan in plans:
         traces.oldest[plan.past.name], _ = await call.engine.find_oldest(plan.past.storage)
@@ -56,10 +58,32 @@ async def erase(transaction: Transaction, call: Call, plans: Iterable[Plan]) -> 
             await call.work.turn()
             shown = idempotency.shown_data(entry)
             if shown is not None and traces.fit(entry.revision, *shown):
-                found.append(name)
-    for name in found:
+                found.append((name, entry.revision))
+    for name, _ in found:
         await call.work.turn()
         await idempotency.erase(transaction, name)
+    if not transaction.abilities.is_only_server:
+        await _erase_copies(transaction, call, engine, traces, found)
+
+
+async def _erase_copies(
+    transaction: Transaction, call: Call, engine: Erasing, traces: _Traces, present: list[tuple[str, int]]
+) -> None:
+    """Mark the present results, and the matching ones that were replaced or have expired. MongoDB keeps the earlier
+    states of every system key, whereas the other engines drop them with their log."""
+    found = list(present)
+    start = idempotency.OUTCOME
+    async for page in engine.former(SYSTEM_NAMESPACE, transaction.revision, start, prefix_end(start)):
+        for name, step in page:
+            await call.work.turn()
+            shown = idempotency.shown_data(step.previous)
+            if shown is not None and traces.fit(step.previous.revision, *shown):
+                found.append((name, step.previous.revision))
+    erasures: dict[str, Erasure] = {}
+    for name, revision in found:
+        erasures.setdefault(name, Erasure(SYSTEM_NAMESPACE, name)).states.append((revision, revision))
+    for erasure in erasures.values():
+        transaction.delete(SYSTEM_NAMESPACE, erasure.mark)
 
 
 def _texts_in(value: object) -> list[str | bytes]:

@@ -68,6 +68,7 @@ class FakeMongo:
     def __init__(self):
         self.head, self.log, self.todo, self.pairs, self.replaced = None, {}, set(), {}, {}
         self.fence, self.behind_s = (0, -1), 0
+        self.sealed = -1
         self.calls, self.fetched = Counter(), 0
 
     def now(self):
@@ -134,7 +135,8 @@ class FakeMongo:
 
     def write(self, pairs, history):
         for one in history:
-            self.replaced.setdefault((one.place, one.until), one)
+            if one.until > self.sealed:
+                self.replaced.setdefault((one.place, one.until), one)
         for pair in pairs:
             if pair.revision > max(self.fence[1], self.pairs[pair.place].revision if pair.place in self.pairs else -1):
                 self.pairs[pair.place] = pair
@@ -145,11 +147,30 @@ class FakeMongo:
         return len(same)
 
     def rewrite_history(self, history):
-        self.replaced |= {(one.place, one.until): one for one in history}
+        allowed = [one for one in history if one.until > self.sealed or (one.place, one.until) in self.replaced]
+        self.replaced |= {(one.place, one.until): one for one in allowed}
 
     def rewrite_record(self, record):
-        if record.slot in self.log:
+        if record.slot in self.log and self.log[record.slot].rewritten <= record.rewritten:
             self.log[record.slot] = as_record(encode(record))
+
+    def seal(self, revision):
+        self.sealed = max(self.sealed, revision)
+        self.fence = self.fence[0], max(self.fence[1], revision)
+
+    def remove(self, pairs, history):
+        for one in history:
+            self.replaced.pop((one.place, one.until), None)
+        for place, revision in pairs:
+            if place in self.pairs and self.pairs[place].revision == revision:
+                del self.pairs[place]
+
+    def remove_cleared(self, cleared):
+        for pair in [one for span, since in cleared for one in self._within(span) if one.revision < since]:
+            del self.pairs[pair.place]
+
+    def history_of(self, places, after):
+        return sorted(one for at, one in self.replaced.items() if one.place in places and at > after)[:3]
 
     def count(self, spans, limit, since):
         found = [pair for span in spans for pair in self._within(span)]
@@ -225,7 +246,7 @@ class FakeMongo:
         return [one for one, before in zip(found, sizes, strict=False) if before <= 2 << 20]
 
     def delete(self, slot, horizon, cleared):
-        self.fence = max(self.fence, (slot, horizon))
+        self.fence = max(self.fence[0], slot), max(self.fence[1], horizon)
         self.log = {at: record for at, record in self.log.items() if at >= slot}
         self.replaced = {key: one for key, one in self.replaced.items() if one.until > horizon}
         gone = [pair for pair in self.pairs.values() if pair.is_removed and pair.revision <= horizon]

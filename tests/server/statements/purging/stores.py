@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 
 from click.testing import CliRunner
+from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.frontends import local
 from kvql_server.frontends.local.session import LocalSession
 from kvql_server.frontends.local.shared import Shared
@@ -19,6 +21,18 @@ from tests.folders import add_layer, as_program
 def holders(folder, text):
     """Return the names of the files that contain a text."""
     return sorted(path.name for path in Path(folder).iterdir() if text.encode() in path.read_bytes())
+
+
+def etcd_content(files):
+    """Return the bytes of all files of a store in etcd, with the blocks of its checkpoints decompressed."""
+    content = []
+    for name in files.names(""):
+        with closing(files.open(name)) as file:
+            content.append(file.read_at(file.size(), 0))
+            if name.endswith(".kvc"):
+                blocks = checkpoint_file.read_blocks(file, name, *checkpoint_file.read_header(file, name))
+                content += [block.payload for block in blocks]
+    return b"".join(content)
 
 
 def verify(folder):

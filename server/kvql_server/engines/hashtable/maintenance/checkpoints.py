@@ -10,6 +10,7 @@ from kvql_server.engines import base
 from kvql_server.engines.hashtable.maintenance import is_working, rules, tend_tables
 from kvql_server.engines.hashtable.maintenance.rules import Job, LogSize, State
 from kvql_server.engines.hashtable.maintenance.worker import Work, Worker
+from kvql_server.engines.hashtable.persistence import damaged_file_copies
 from kvql_server.engines.hashtable.persistence.checkpoints import CheckpointSaver
 
 
@@ -20,6 +21,7 @@ class CheckpointRunner:
         self._saver = saver
         self._wal = saver.wal
         self._interval_us = interval_us
+        self._has_erased_rows = False
         self._worker = Worker(saver.wal, saver.attempts, interval_us, self._next_work)
 
     def steps(self) -> Iterator[None]:
@@ -50,6 +52,8 @@ class CheckpointRunner:
 
     def _save(self) -> None:
         self._saver.save()
+        if self._has_erased_rows:
+            damaged_file_copies.remove_broken(self._wal.folder)
         self._worker.end_rewrite()
 
     def rewrite(self) -> None:
@@ -70,7 +74,9 @@ class CheckpointRunner:
             self.rewrite()
 
     async def erase_rows(self, pause: base.Pause) -> None:
-        raise base.EngineError("etcd keeps old copies of the files, so individual rows cannot be erased")
+        """Write a checkpoint. It replaces all files that contain the erased states, including the log."""
+        self._has_erased_rows = True
+        await self.vacuum(pause)
 
     def before_commit(self, transactions: Sequence[base.Transaction]) -> Sequence[base.Transaction]:
         return transactions

@@ -16,14 +16,15 @@ _OF_REPAIR: Final = re.compile(r"(?:log|layer|history|checkpoint)-.*\.before-rep
 _SEARCHED_KEYS: Final = 100
 
 
-def remove_broken(folder: Folder, erasures: Sequence[Erasures]) -> None:
-    """Remove the copies of log files that recovery has made after a crash, if they may contain an erased key."""
-    keys = [key.encode() for one in erasures for key in one.by_key]
+def remove_broken(folder: Folder, erasures: Sequence[Erasures] | None = None) -> None:
+    """Remove the copies of log files that recovery has made after a crash. With ``erasures``, only remove those that
+    may contain an erased key."""
+    keys = [key.encode() for one in erasures or () for key in one.by_key]
     for name in filter(_BROKEN.fullmatch, folder.files.names(folder.path)):
         path = os.path.join(folder.path, name)
         with closing(folder.files.open(path)) as file:
             content = file.read_at(file.size(), 0)
-        if len(keys) > _SEARCHED_KEYS or any(key in content for key in keys):
+        if erasures is None or len(keys) > _SEARCHED_KEYS or any(key in content for key in keys):
             folder.files.remove(path)
 
 
