@@ -24,15 +24,13 @@ async def carry_out(call: Call, statement: Statement, autocommit: Autocommit) ->
         result.notices = []
         return result
 
-    engine = admin_interface.erasing(call.engine)
     shared = peers.of(call.engine)
     # an expired pair is found as a deleted one
-    while engine is not None and (call.engine.expire_due() if shared is None else await shared.expire()):
+    while call.engine.expire_due() if shared is None else await shared.expire():
         await call.work.turn()
     result = await autocommit(call, without_notices, Key.of(call))
-    assert engine is not None  # otherwise the statement has refused
     try:
-        await engine.erase_rows(call.work.pause)
+        await admin_interface.erasing(call.engine).erase_rows(call.work.pause)
     except (base.DiskFailed, base.StoreFull) as e:
         message = f"the rows were purged, but their values are still in the files: {e}"
         raise errors.error(

@@ -63,8 +63,11 @@ async def purge(transaction: Transaction, call: Call) -> Result:
     if record.materialized:  # its history has copies that no REFRESH erases
         call = call.part(call.request)
         call.principal = replace(call.principal, writes_into=name)
+    if request.mode in _COMMITTING_MODES and transaction.is_block:
+        hint = "PURGE cannot be rolled back; end the transaction first, or connect with autocommit"
+        raise errors.error(errors.ACTIVE_TRANSACTION, "PURGE cannot run inside a transaction block", hint=hint)
     started = time.perf_counter()
-    statement = _Purge(transaction, call, name, _engine(transaction, call))
+    statement = _Purge(transaction, call, name, admin_interface.erasing(call.engine))
     if request.mode in _COMMITTING_MODES:
         # A bulk commit has no record in the log, where the marks must be. Spills stay off after the statement too,
         # because a server then adds another write, which stores the result.
@@ -77,22 +80,6 @@ async def purge(transaction: Transaction, call: Call) -> Result:
     if request.mode == pb.MODE_EXPLAIN_ANALYZE:
         return with_totals(stages, result.row_count, started)
     return result
-
-
-def _engine(transaction: Transaction, call: Call) -> admin_interface.Erasing:
-    engine = admin_interface.erasing(call.engine)
-    if engine is None:
-        is_history = call.request.purge_rows.history
-        statement = "PURGE HISTORY" if is_history else "PURGE FROM"
-        message = (
-            f"{statement} is not supported on this store, because the underlying database keeps old copies of the data"
-        )
-        step = "replace any secret that has leaked" if is_history else "use DELETE"
-        raise errors.error(errors.NOT_SUPPORTED, message, hint=f"{step}, and wait for the table's history to expire")
-    if call.request.mode in _COMMITTING_MODES and transaction.is_block:
-        hint = "PURGE cannot be rolled back; end the transaction first, or connect with autocommit"
-        raise errors.error(errors.ACTIVE_TRANSACTION, "PURGE cannot run inside a transaction block", hint=hint)
-    return engine
 
 
 class _Purge:

@@ -15,7 +15,7 @@ from kvql_server.engines.hashtable.history_archive import draft
 from kvql_server.engines.hashtable.lsm import output
 
 import kvql
-from tests.folders import add_layer, as_server, with_checkpoints
+from tests.folders import add_layer, as_server
 from tests.server.engines.fake_disk import Disk
 from tests.server.engines.hashtable.lsm import test_layers
 from tests.server.engines.hashtable.lsm.small_disk import SmallDisk
@@ -73,18 +73,6 @@ def test_an_undo_can_skip_the_keys_whose_earlier_values_are_erased(folder):
     folder("PURGE HISTORY FROM main WHERE key = 'db'")
     folder(f"RESTORE REVISION {revision} ON CONFLICT DO NOTHING")
     assert folder("SELECT key, value FROM main") == [("db", "fresh"), ("host", "a")]
-
-
-@pytest.mark.checkpoints
-def test_an_engine_that_cannot_erase_refuses():
-    run = OnDisk(Disk(), with_checkpoints)
-    with pytest.raises(kvql.Error, match="PURGE FROM is not supported on this store, because the underlying") as caught:
-        run("PUT a 1; PURGE FROM main WHERE key = 'a'")
-    assert caught.value.sqlstate == "0A000" and run("COUNT") == [(1,)]
-    with pytest.raises(kvql.Error, match="PURGE HISTORY is not supported on this store") as caught:
-        run("PURGE HISTORY FROM main WHERE key = 'a'")
-    assert "DELETE" not in caught.value.hint
-    run.engine.close_now()
 
 
 # ── stories ───────────────────────────────────────────────────────────────────────────────────────────────────────
