@@ -489,8 +489,10 @@ class Driver:
         return await self._history(condition, limit)
 
     async def history_of(self, places: Sequence[str], after: tuple[str, int]) -> list[Replaced]:
-        ranges = [within((_in_history(place, 0), place + "\1")) for place in places]
-        return await self._history({"$or": ranges, "_id": {"$gt": _in_history(*after)}}, _WRITES_MAX)
+        # MongoDB plans a query much faster if it consists of nothing but ranges, so each range gets its own start.
+        starts = [max((place, 0), after) for place in places if place >= after[0]]
+        ranges = [{"_id": {"$gt": _in_history(place, until), "$lt": place + "\1"}} for place, until in starts]
+        return await self._history({"$or": ranges}, _WRITES_MAX)
 
     async def _history(self, condition: Document, limit: int) -> list[Replaced]:
         more = {"sort": {"_id": 1}, "hint": {"_id": 1}, "limit": limit, "batchSize": limit}
