@@ -11,6 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from kvql.language.names import counted
 from kvql_server.engines import base, opening
 from kvql_server.engines.disk import clock_file
 from kvql_server.engines.disk.os_files import OsReader
@@ -29,6 +30,11 @@ EVERY_S = 1.0
 """The default interval, and the pause after a failure."""
 DAMAGED_S = 10.0
 """The pause after damage in the store. It may go away, if a merge or a PURGE removes the file."""
+CHECK_S = 30.0
+"""The pause between two checks that the pieces of the newest point still exist."""
+_CHECK_PAUSE_FACTOR: Final = 100
+"""After a slow check, the pause is this many times as long as the check took, up to ``_UPKEEP_S``. This limits the
+cost of checking a backup that has very many objects."""
 _UPKEEP_S: Final = 3600.0
 """While new points come, old ones are removed at least this often. It is seldom, because it lists all objects."""
 _UPKEEPS_PER_PERIOD: Final = 24
@@ -44,6 +50,7 @@ class Writer:
         self.upkeep_error = ""
         self._options = options
         self._key_error = ""
+        self._check_error = ""
         self._points = points
         self._own = own
         self._clock = clock_file.join(folder)
@@ -61,7 +68,7 @@ class Writer:
             point=point.number,
             revision=sender.revision,
             current_at=sender.current_at,
-            error=self._key_error or self.upkeep_error,
+            error=self._key_error or self._check_error or self.upkeep_error,
             lacks="; ".join(point.lacks),
         )
         return point
@@ -112,6 +119,7 @@ class Writer:
         ended = threading.Event()
         self.sender.follows = True
         threading.Thread(target=self._show_life, args=(ended,), name="kvql-signs", daemon=True).start()
+        threading.Thread(target=self._check_pieces, args=(ended,), name="kvql-pieces", daemon=True).start()
         threading.Thread(target=self._keep_up, args=(ended,), name="kvql-retention", daemon=True).start()
         self._write_report()
         try:
@@ -167,7 +175,8 @@ class Writer:
         """Wait until the next attempt is due or needed. Return whether it is time to end."""
         while not wait(min(EVERY_S, max(0, due_s - time.monotonic()))):
             self._check_key_file()
-            if time.monotonic() >= due_s or self.sender.is_outdated or self._own.requests():
+            is_needed = self.sender.is_outdated or self.sender.needs_repair or self._own.requests()
+            if is_needed or time.monotonic() >= due_s:
                 return False
         return True
 
@@ -201,8 +210,35 @@ class Writer:
             return not self.sender.current_at  # the settings are wrong; later, credentials may be being renewed
         return isinstance(error, Refused | base.NewerFormat)
 
+    def _check_pieces(self, ended: threading.Event) -> None:
+        """Have the sender replace pieces that somebody has deleted, for example with a lifecycle rule. Every new point
+        would depend on them, and even an idle store's backup would be useless without them."""
+        pause_s = EVERY_S
+        while not ended.wait(pause_s):
+            if not self.sender.current_at:
+                continue
+            began_s = time.monotonic()
+            try:
+                lost = self.sender.find_lost()
+            except _FAILURES as e:
+                if not self._check_error:
+                    _LOG.error("could not check the backup at %s: %s", self._points.url, e)
+                self._check_error = f"could not check that the backup is complete: {e}"
+                pause_s = CHECK_S
+                continue
+            self._check_error = ""
+            if lost:
+                _LOG.warning(
+                    "%s missing or truncated, starting with %s/%s; the current data will be uploaded again, "
+                    "but earlier restore points may be unusable",
+                    counted(len(lost), "object"),
+                    self._points.url,
+                    lost[0],
+                )
+            pause_s = max(CHECK_S, min(_CHECK_PAUSE_FACTOR * (time.monotonic() - began_s), _UPKEEP_S))
+
     def _keep_up(self, ended: threading.Event) -> None:
-        """Remove old points and look for lost pieces, beside the sender. An idle backup gets no request for this."""
+        """Remove old points, beside the sender. An idle backup gets no request for this."""
         seen = 0
         failures = 0
         due_s: float | None = 0.0
@@ -226,15 +262,7 @@ class Writer:
 
     def _upkeep(self) -> float | None:
         before = self.upkeep_error
-        try:
-            lost = self.sender.find_lost()
-        except _FAILURES as e:
-            self.upkeep_error = f"old restore points could not be removed: {e}"
-            due_s: float | None = self._now_s()
-        else:
-            for name in lost:
-                _LOG.warning("%s/%s is missing or truncated, and will be uploaded again", self.sender.points.url, name)
-            due_s = self._prune()
+        due_s = self._prune()
         if self.upkeep_error not in ("", before):
             _LOG.error("%s", self.upkeep_error)
         return due_s

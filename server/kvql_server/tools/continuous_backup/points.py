@@ -9,7 +9,8 @@ from __future__ import annotations
 import re
 import zlib
 from array import array
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from operator import attrgetter
 from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
@@ -180,6 +181,27 @@ class Points:
         for one in self.far.listed(PIECES, f"{PIECES}/{start:016d}" if start else ""):
             if found := _PIECE.fullmatch(one.name):
                 yield int(found[1]), one
+
+    def lost(self, pieces: Iterable[Piece]) -> list[Piece]:
+        """Return those of these pieces that are missing or truncated, in the order of their names.
+
+        Each page of the listing starts at the next piece of interest, which skips most objects of older points.
+        """
+        lost = []
+        sizes: dict[str, int] = {}
+        listed_until = ""
+        has_more = True
+        for piece in sorted(pieces, key=attrgetter("name")):
+            while has_more and listed_until < piece.name:
+                page, has_more = self.far.page(PIECES, max(listed_until, piece.name[:-1]))
+                if not page:
+                    has_more = False
+                    break
+                sizes = {one.name: one.size for one in page}
+                listed_until = page[-1].name
+            if sizes.get(piece.name) != self.sealed_size(piece):
+                lost.append(piece)
+        return lost
 
     def sealed_size(self, piece: Piece) -> int:
         return piece.sealed_size or piece.size + self.sealer.extra_bytes

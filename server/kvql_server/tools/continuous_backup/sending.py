@@ -73,6 +73,8 @@ class Sender:
         self.points = points
         self.is_outdated = False
         """Whether the next attempt must find out again what the backup has."""
+        self.needs_repair = False
+        """Whether ``find_lost`` has found lost pieces since the last attempt began."""
         self._reader = reader
         self._folder = folder
         self._store = store
@@ -101,6 +103,7 @@ class Sender:
         """The files of history that cannot be sent. A damaged one has a sentence."""
         self._ends: dict[str, LogEnd] = {}
         self._lost: list[Piece] = []
+        """The result of the last check. It outlasts a failed attempt, after which ``connect`` trusts the point."""
 
     @property
     def keep_s(self) -> float:
@@ -113,6 +116,7 @@ class Sender:
 
     def send(self) -> bool:
         """Bring the backup up to date. Return whether this took a new point."""
+        self.needs_repair = False
         if self.is_outdated:
             self.is_outdated = False
             self._next = 0
@@ -218,19 +222,15 @@ class Sender:
         """Return the pieces of the newest point that are missing or cut. The next attempt sends them again."""
         if (newest := self.newest) is None:
             return []
-        lost = {piece.name: piece for piece in newest.pieces}
-        for _, one in self.points.pieces():
-            if one.name in lost and one.size == self.points.sealed_size(lost[one.name]):
-                del lost[one.name]
-        self._lost.extend(lost.values())
-        return sorted(lost)
+        self._lost = self.points.lost(newest.pieces)
+        if self._lost:
+            self.needs_repair = True
+        return [piece.name for piece in self._lost]
 
     def _forget_lost(self) -> None:
-        while self._lost:
-            piece = self._lost.pop()
-            if self._pieces.get(piece.digest) == piece:
-                del self._pieces[piece.digest]
-            self._files = {name: pieces for name, pieces in self._files.items() if piece not in pieces}
+        if lost := set(self._lost):
+            self._pieces = {digest: piece for digest, piece in self._pieces.items() if piece not in lost}
+            self._files = {name: pieces for name, pieces in self._files.items() if lost.isdisjoint(pieces)}
 
     # ── one attempt ───────────────────────────────────────────────────────────────────────────────────────────
 
@@ -299,9 +299,15 @@ class Sender:
             return False
         if newest.point.lock_id != self._own.lock_id:  # even an unchanged copy must record that it has taken over
             return False
+        if newest.point.lacks != self._lacks:  # a repair drops damaged history, which leaves the same files to send
+            return False
         if self.forces and any(not one.closed_at for one in newest.point.replaced):
             return False
         return self._has_listing(newest) and (newest.manifest, newest.files) == (found, files)
+
+    @property
+    def _lacks(self) -> tuple[str, ...]:
+        return tuple(filter(None, self._left_out.values()))
 
     def _has_listing(self, newest: Whole) -> bool:
         return all(self._pieces.get(piece.digest) == piece for piece in newest.point.listing)
@@ -432,7 +438,7 @@ class Sender:
             run=self._run,
             lock=self._own.lock,
             lock_id=self._own.lock_id,
-            lacks=tuple(filter(None, self._left_out.values())),
+            lacks=self._lacks,
             listing=listing,
             appended=appended,
             replaced=diverged_timelines.replaced_after(last, look.began, forces=self.forces),
