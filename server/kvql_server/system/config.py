@@ -59,6 +59,16 @@ def load(flags: Mapping[str, Any], environment: Mapping[str, str] = os.environ, 
     return combined(read_sources(flags, environment, file))
 
 
+def for_command(flags: Mapping[str, Any], file: str | None = None) -> Settings:
+    """Return the settings for a command other than ``start``. ``flags`` has an entry for each of its options.
+
+    An empty variable is ignored unless the command has an option for that setting. It only matters to the server.
+    """
+    used = {PREFIX + name.upper() for name in flags}
+    environment = {variable: text for variable, text in os.environ.items() if text or variable in used}
+    return load(flags, environment, file)
+
+
 def read_sources(flags: Mapping[str, Any], environment: Mapping[str, str], file: str | None) -> Sources:
     return {
         FILE: {} if file is None else _from_file(Path(file)),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from typing import Any, Final, NoReturn
 
 import click
@@ -45,6 +44,6 @@ def fail(message: str, code: int, *, hint: str | None = None) -> NoReturn:
 def load_settings(flags: dict[str, Any], file: str | None = None) -> Settings:
     """Return the settings of a command. Exit if one is invalid."""
     try:
-        return config.load(flags, os.environ, file)
+        return config.for_command(flags, file)
     except config.SettingsError as e:
         fail(str(e), USAGE)

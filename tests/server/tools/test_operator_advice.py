@@ -209,3 +209,14 @@ def test_health_explains_that_no_server_is_running():
         unused.bind(("127.0.0.1", 0))  # reserve the port without listening on it
         advice = output("health", "--listen", f"127.0.0.1:{unused.getsockname()[1]}", code=exits.FAILED)
     assert "connection refused\nHINT: check that the server is running" in advice
+
+
+def test_an_empty_variable_only_stops_the_commands_that_use_it(revision, monkeypatch):
+    for name in ("BACKUP_TO", "BACKUP_KEY_FILE", "HISTORY", "MAX_BYTES"):
+        monkeypatch.setenv(f"KVQL_SERVER_{name}", "")
+    output("users", "list", "--data", "shop")
+    output("status", "--data", "shop")
+    monkeypatch.setenv("KVQL_SERVER_DATA", "")
+    output("status", "shop")
+    for command in (["status"], ["users", "list"]):
+        assert "KVQL_SERVER_DATA is empty" in output(*command, code=exits.USAGE)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -30,7 +29,7 @@ def health(file: str | None, timeout_s: float, **flags: Any) -> None:
     from kvql_server.frontends.grpc import admin_client
 
     try:
-        settings = config.load(flags, os.environ, file)
+        settings = config.for_command(flags, file)
         url = _configured_url(settings) if flags["listen"] else _running_url(settings)
         status = admin_client.health(url, None if settings.plain_text else Path(settings.certs), timeout_s)
     except Error as e:
