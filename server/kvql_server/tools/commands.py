@@ -16,7 +16,7 @@ import signal
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from datetime import datetime, timedelta
 from itertools import islice
@@ -450,12 +450,11 @@ def _exit_at_sigterm() -> None:
 )
 def copy(target: str, to: str) -> None:
     """Copy a store between folders, etcd and MongoDB. To move a store, stop its servers first."""
-    if _copy(target, to, "copy"):
-        click.echo("the store is in use, so commits made after the copy started are not included", err=True)
+    _copy(target, to, "copy", if_in_use="the store is in use, so commits made after the copy started are not included")
 
 
-def _copy(target: str, to: str, noun: str) -> bool:
-    """Copy a store, calling the result ``noun`` in the output. Return whether a server uses it."""
+def _copy(target: str, to: str, noun: str, *, if_in_use: str = "") -> None:
+    """Copy a store, calling the result ``noun`` in the output. Print ``if_in_use`` if a server uses the store."""
     from kvql_server.tools import places
     from kvql_server.tools.store_copy import conversion_losses
     from kvql_server.tools.store_copy.backup import copy_store
@@ -473,7 +472,9 @@ def _copy(target: str, to: str, noun: str) -> bool:
         with _exit_codes(target), _progress() as show:
             line, in_use = asyncio.run(in_mongodb.copy(target, to, show, _warn))
         click.echo(f'{noun} written to "{name}" ({line})')
-        return in_use
+        if in_use and if_in_use:
+            click.echo(if_in_use, err=True)
+        return
     with _reported(target) as place, _progress() as show:
         in_use = place.in_use
         if places.is_url(to) and not places.is_url(target):
@@ -486,7 +487,19 @@ def _copy(target: str, to: str, noun: str) -> bool:
     if done.violations:
         violations = counted(done.violations, "constraint violation")
         click.echo(f"warning: the data has {violations}; run kvql-server verify on {name} for details", err=True)
-    return in_use
+    if in_use and if_in_use:
+        click.echo(if_in_use, err=True)
+    _fail_if_incomplete(noun, done.lacks)
+
+
+def _fail_if_incomplete(noun: str, lacks: Sequence[str]) -> None:
+    """Exit with an error if damaged history was skipped, because nobody may read the warnings of a scheduled job."""
+    if lacks:
+        fail(
+            f"the {noun} has all the current rows and can be used, but lacks history that is damaged in the store",
+            DAMAGED,
+            hint="check the store's disk, stop the server, and run kvql-server verify --repair on the store",
+        )
 
 
 def _report_written(noun: str, name: str, done: Backup | Restoration) -> None:
@@ -590,6 +603,7 @@ def _send_once(folder: str, options: backup_options.Options, *, take_over: bool,
             warnings = []
     click.echo(f"backup at {options.address.name} updated (revision {point.revision}, {sent}, store ID {point.store})")
     _warn(filter(None, [*point.lacks, *warnings]))
+    _fail_if_incomplete("backup", point.lacks)
 
 
 @click.command()
@@ -702,6 +716,7 @@ def _verify_backup(
             _print_hash(OsReader(), dataclasses.replace(done.examination, folder=folder))
     if limit_s is not None:
         _check_age(done, limit_s)
+    _fail_if_incomplete("backup", done.point.lacks)
 
 
 def _check_age(done: Restoration, limit_s: float) -> None:
@@ -735,7 +750,7 @@ def status(target: str | None, data: str | None, engine: str | None, form: str) 
     _refuse_backup_url(target or "")
     if target is not None and "://" in target and not (is_url(target) or target.startswith(MONGODB)):
         fail(f"status does not accept a server URL; pass the store's folder instead of {target}", USAGE)
-    settings = load_settings({"data": data, "engine": engine})
+    settings = load_settings({} if target else {"data": data, "engine": engine})
     target = target or (settings.engine if settings.in_etcd or settings.in_mongodb else settings.data)
     lines: Iterable[tuple[str, str]]
     if target.startswith(MONGODB):

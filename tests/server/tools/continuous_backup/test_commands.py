@@ -9,10 +9,10 @@ import subprocess
 
 import pexpect
 import pytest
-from kvql_server.system import backup_reports
+from kvql_server.system import backup_reports, exits
 
 from tests import preloaded
-from tests.server.tools.continuous_backup.rig import KEY, filled, rows, run
+from tests.server.tools.continuous_backup.rig import KEY, filled, flip, rows, run, succeeds
 from tests.servers import BIN, WAIT_S, Server, wait_until
 
 S3 = "s3://bucket/kvql?endpoint=http://127.0.0.1:9"
@@ -273,3 +273,24 @@ def test_wrong_settings_stop_the_start(tmp_path, options, message):
     command = [BIN / "kvql-server", "start", "--listen", "localhost:0", *options]
     done = preloaded.run(command, cwd=tmp_path, env=os.environ | keys, capture_output=True, text=True, timeout=WAIT_S)
     assert (done.returncode, message in done.stderr, os.listdir(tmp_path)) == (2, True, [])
+
+
+@pytest.mark.guarantee("backups")
+def test_a_backup_without_damaged_history_is_kept_but_fails(data, backup, tmp_path):
+    with filled(data) as con:
+        con.execute("UPDATE t SET v = 'new'")
+        con.execute("VACUUM")
+    flip(max(data.glob("history-*"), key=lambda one: one.stat().st_size))
+    for command in (
+        ("backup", data, tmp_path / "one-off"),
+        ("copy", "--from", data, "--to", tmp_path / "copy"),
+        ("backup", data, backup.url),
+        ("verify", backup.url),
+    ):
+        done = run(*command)
+        assert done.exit_code == exits.DAMAGED and "lacks history" in done.output, command
+    succeeds("restore", backup.url, tmp_path / "back")
+    assert rows(tmp_path / "back") == rows(tmp_path / "one-off") == rows(tmp_path / "copy") == rows(data)
+    succeeds("verify", data, "--repair", "--yes")
+    succeeds("backup", data, backup.url)
+    succeeds("verify", backup.url)
