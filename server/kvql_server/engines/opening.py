@@ -69,6 +69,17 @@ def changes_on_opening(path: str) -> bool:
     return found.format < formats.FOLDER or found.copied_at > 0
 
 
+def store_in(path: str) -> str:
+    """Return the ID of the store in a folder, or "" if there is none or it can't be read."""
+    from kvql_server.engines.disk import manifest
+    from kvql_server.engines.disk.os_files import OsReader
+
+    try:
+        return manifest.read(OsReader(), path).store
+    except (OSError, base.EngineError):
+        return ""
+
+
 def has_files(path: str) -> bool:
     """Return whether a folder has a store, or the remains of one."""
     from kvql_server.engines.hashtable import recovery

@@ -41,7 +41,7 @@ from kvql_server.serving.backup_process import BackupProcess
 from kvql_server.serving.first_users import is_public, make_users, read_users
 from kvql_server.serving.ports import Ports
 from kvql_server.serving.slow_steps import startup_step
-from kvql_server.serving.store import engine_failed, keep_ballast, open_engine, open_mongodb
+from kvql_server.serving.store import engine_failed, keep_ballast, open_engine, open_mongodb, refuse_forgotten_engine
 from kvql_server.sql.history import retention
 from kvql_server.system import audit, certs, exits, hangup, systemd
 from kvql_server.system.clock import SystemClock
@@ -76,6 +76,8 @@ async def serve(reloader: Reloader, *, print_port: bool) -> int:
     ports = Ports(host, port, print_port)
     if not certs.are_missing(Path(settings.certs)):
         ports.load_certificates(settings)  # if the certificates are invalid, stop before any file is created
+    if "engine" not in reloader.sources:
+        refuse_forgotten_engine(settings)
     with startup_step("checking the backup's destination"):
         backup.check_destination()
     clock = SystemClock()

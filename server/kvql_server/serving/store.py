@@ -105,17 +105,51 @@ def _before_creation(settings: Settings, is_server: bool) -> None:
             "check the location, mount the disk or restore a backup, or remove the option if this is the first start",
             exits.FOLDER,
         )
-    if not settings.create_store and known_stores.has_existed(settings):
-        raise StartError(
-            f"there is no store in {place}, although a server has had one there; "
-            "mount the disk or restore a backup, or pass --create to start again with an empty store",
-            exits.FOLDER,
-        )
+    if not settings.create_store:
+        _refuse_replacement(settings, place, is_server)
     if not is_server:
         # A command has no log, so Python prints this on stderr.
         _LOG.warning("creating a new store in %s; to use an existing one, pass --data or --engine", place)
     else:
         _LOG.info("creating a new store in %s", place)
+
+
+def _refuse_replacement(settings: Settings, place: str, is_server: bool) -> None:
+    """Raise StartError if a new store would take the place of one that this server has used."""
+    in_cluster = settings.in_etcd or settings.in_mongodb
+    last = known_stores.last_in_cluster(settings)
+    # A forgotten --engine also finds a record for the folder, but there is no disk to mount.
+    if known_stores.has_existed(settings) and (in_cluster or last is None):
+        raise StartError(
+            f"there is no store in {place}, although a server has had one there; "
+            "mount the disk or restore a backup, or pass --create to start again with an empty store",
+            exits.FOLDER,
+        )
+    # Adding the first user is the usual way to create a cluster's store, wherever the server has been before.
+    if known_stores.has_started(settings) and (is_server or not in_cluster):
+        where = "at this URL" if in_cluster else f"in {place}"
+        earlier = Path(settings.data).absolute() if last is None else last.url
+        raise StartError(
+            f"there is no store {where}, and this server last used the one in {earlier}; "
+            "check --engine, or pass --create to start with an empty store",
+            exits.FOLDER,
+        )
+
+
+def refuse_forgotten_engine(settings: Settings) -> None:
+    """Raise StartError if the folder has the outdated store that this server left behind when it moved to a cluster.
+
+    Call this only if the engine wasn't chosen explicitly.
+    """
+    last = known_stores.last_in_cluster(settings)
+    if settings.create_store or last is None or not last.left_behind:
+        return
+    if last.left_behind == opening.store_in(settings.data):
+        raise StartError(
+            f"this server last used the store in {last.url}, so the one in {settings.data} may be out of date; "
+            "pass that store's URL to --engine, or pass --engine hashtable to go back to the folder",
+            exits.FOLDER,
+        )
 
 
 def _open_folder(settings: Settings, clock: SystemClock, options: dict[str, Any]) -> LockedEngine:
