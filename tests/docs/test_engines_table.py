@@ -313,7 +313,7 @@ def test_the_postgres_port_on_mongodb(stores):
         other.execute("DROP NAMESPACE t PURGE")
 
 
-@pytest.mark.parametrize(("engine", "period"), [("etcd", "within 5 minutes"), ("mongodb", "at least an hour")])
+@pytest.mark.parametrize(("engine", "period"), [("etcd", "until it is compacted"), ("mongodb", "at least an hour")])
 def test_a_purge_reports_how_long_the_values_remain(stores, engine, period, tmp_path):
     address, servers = stores(engine)
     with servers[0].connect() as con:
@@ -322,9 +322,6 @@ def test_a_purge_reports_how_long_the_values_remain(stores, engine, period, tmp_
             con.executescript(";".join(["INSERT INTO vault VALUES ('pw', 'hush-hush')", *earlier]))
             [notice] = con.execute(f"{last} PURGE").notices
             assert "vault dropped, but its values remain" in notice.message and period in notice.message
-        if engine == "etcd":
-            assert "VACUUM" in notice.hint
-            con.execute("VACUUM")
     subprocess.run([BIN / "kvql-server", "backup", address, tmp_path / "backup"], check=True, timeout=WAIT_S)
     assert holders(tmp_path / "backup", "hush-hush") == []
 

@@ -128,4 +128,4 @@ class TransactionCommit:
         if self._built:
             await transaction.indexes.save_created(self._built)
         if has_purged:
-            await on_demand.dropped.finish_purge(call)
+            await on_demand.dropped.finish_purge(call, self._catalog)

@@ -12,6 +12,7 @@ is full, the module ``space`` removes some of them earlier.
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterable
 from datetime import timedelta
 from heapq import heappop, heappush
 from typing import Final
@@ -159,12 +160,7 @@ def _remaining_values(call: Call, noun: str, name: str) -> list[Notice]:
     start = f"{noun} {name} dropped, but its values remain"
     if not call.engine.abilities.rewrites_files:
         return [Notice(f"{start} in MongoDB for the longest history period of any namespace, and at least an hour")]
-    interval = display(timedelta(seconds=call.settings.checkpoint_interval_s))
-    message = (
-        f"{start} in new backups until the next checkpoint (within {interval}), "
-        "and in etcd until it is compacted after that"
-    )
-    return [Notice(message, "to keep the values out of your next backup, run VACUUM as an administrator")]
+    return [Notice(f"{start} in etcd until it is compacted and defragmented; new backups don't contain them")]
 
 
 async def _purge(transaction: Transaction, call: Call, name: str) -> bool:
@@ -270,11 +266,19 @@ async def listed(transaction: Transaction, call: Call) -> list[Notice]:
     return [Notice(message, restoring(first, "" if is_free else _another(first)))]
 
 
-async def finish_purge(call: Call) -> None:
-    """Remove the namespaces that a commit has purged. Raise 53100 if their values must stay in the files for now."""
+async def finish_purge(call: Call, writes: Iterable[base.Write]) -> None:
+    """Remove the namespaces that a commit has purged. ``writes`` are its changes to the catalog. Raise 53100 if their
+    values must stay in the files for now."""
     catalog = call.access.catalog
     while await remove_due(call.engine, catalog, call.work.turn) and catalog.ends and catalog.ends[0][0] == 0:
         await call.work.pause()
+    names = [
+        write.key.removeprefix(DROPPED)
+        for write in writes
+        if isinstance(write, base.Put) and write.key.startswith(DROPPED)
+    ]
+    if call.engine.abilities.keeps_purged_values and all(map(is_temporary, names)):
+        return  # a temporary table isn't worth a checkpoint of the whole store in etcd
     try:
         if (files := admin_interface.rewriting(call.engine)) is not None:
             await files.finish_purge(call.work.pause)

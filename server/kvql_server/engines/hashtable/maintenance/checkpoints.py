@@ -91,7 +91,11 @@ class CheckpointRunner:
         """Do nothing: there are no layers."""
 
     async def finish_purge(self, pause: base.Pause) -> None:
-        """Do nothing: the size of the next checkpoint is not known."""
+        """Write a checkpoint, because a backup would copy the purged values from the old one and from the log."""
+        try:
+            await self.vacuum(pause)
+        except base.DiskFailed as e:
+            raise base.StoreFull(str(e)) from e
 
     def before_close(self) -> None:
         """Do nothing: another server must be able to take over at once."""
