@@ -11,7 +11,8 @@ from kvql_server.system import exits
 from tests.cluster.members import EtcdCluster
 from tests.cluster.test_changes_of_etcd import etcdctl
 from tests.cluster.test_takeover import Pair
-from tests.servers import WAIT_S, wait_until
+from tests.restored_watches import check_watches_after_restore
+from tests.servers import WAIT_S, Server, wait_until
 
 pytestmark = pytest.mark.long
 
@@ -42,3 +43,13 @@ def test_the_leader_ends_and_the_standby_goes_on_with_the_snapshot(tmp_path, req
     assert run(pair.other, "SELECT key FROM shop") == [("kept",), ("new",)]
     assert pair.other.stop() == 0
     assert run(pair.other.start(), "SELECT key FROM shop") == [("kept",), ("new",)]
+
+
+@pytest.mark.guarantee("etcd")
+def test_a_watch_does_not_resume_across_a_restore(tmp_path, request):
+    etcd = EtcdCluster(tmp_path)
+    request.addfinalizer(etcd.stop)
+    server = Server(tmp_path / "a", arguments=("--engine", etcd.url("shop", lease=2)))
+    check_watches_after_restore(
+        server, lambda: etcdctl(etcd, f"snapshot save {tmp_path}/snapshot"), lambda: etcd.restore(tmp_path / "snapshot")
+    )

@@ -629,6 +629,17 @@ class Engine(Protocol):
         compared."""
 
     @property
+    def timeline(self) -> int:
+        """A token for the current line of commits, or 0 if there is none. Keep it for :meth:`has_reached`."""
+
+    async def has_reached(self, revision: int, timeline: int) -> bool:
+        """Return whether the store still has the commits up to ``revision`` that were made on a timeline.
+
+        A store that is restored from a snapshot of etcd, MongoDB or a disk keeps its ID, but reuses revision numbers.
+        If the engine can't rule that out, the result is False.
+        """
+
+    @property
     def failed(self) -> str | None:
         """The reason why the engine has stopped for good, as a message for operators; None while it works.
 

@@ -18,6 +18,7 @@ from kvql_server.system.settings import RELOADED, Settings
 
 import kvql
 from tests import preloaded
+from tests.restored_watches import check_watches_after_restore
 from tests.servers import BIN, Server, wait_until
 
 
@@ -234,3 +235,13 @@ def test_a_cluster_is_recognised_by_any_of_its_hosts(tmp_path):
     known_stores.remember(at("etcd://a:1,b:2/shop?user=ann"))
     assert known_stores.has_existed(at("etcd://c:3,b:2/shop/"))
     assert not any(map(known_stores.has_existed, map(at, ("etcd://a:1/other", "mongodb://a:1/shop", "memory"))))
+
+
+@pytest.mark.long
+def test_a_watch_does_not_resume_after_a_snapshot_of_the_disk_is_restored(tmp_path):
+    def restore():
+        shutil.rmtree(server.data)
+        (tmp_path / "snapshot").rename(server.data)
+
+    server = Server(tmp_path)
+    check_watches_after_restore(server, lambda: shutil.copytree(server.data, tmp_path / "snapshot"), restore)

@@ -20,6 +20,7 @@ from kvql_server.engines.entries import Meta
 NAME: Final = "MANIFEST"
 SPARE: Final = "HISTORY"
 """A copy of MANIFEST from the last change of the history. Only a repair reads it: no other file lists the volumes."""
+OPENINGS_MAX: Final = 100
 
 
 _Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=10**8)]
@@ -146,6 +147,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     """The period of history with which a folder was created. The setting ``history`` takes its place."""
     copied_at: _Count = 0
     """The time of a backup, until it is first opened for writing. Its history does not age meanwhile."""
+    openings: dict[int, int] = {}
+    """A random ID for each of the latest openings, with the store's revision at that moment. The oldest comes first."""
 
     def __post_init__(self) -> None:
         if self.checkpoint is not None and self.layers:
@@ -168,6 +171,17 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def files(self) -> set[str]:
         return {each.file for files in (self.segments, self.saved) for each in files} | self.history_files
+
+    def has_reached(self, revision: int, opening: int) -> bool:
+        """Return whether these files descend from an opening, and include its commits up to ``revision``.
+
+        If the files were put back to a snapshot, either the opening is unknown, or the next one began at an earlier
+        revision and has reused the numbers. An opening that is too old to be listed also counts as unknown.
+        """
+        ids = list(self.openings)
+        if opening not in ids:
+            return False
+        return all(self.openings[later] >= revision for later in ids[ids.index(opening) + 1 :])
 
 
 class _Format(msgspec.Struct):
@@ -225,9 +239,13 @@ def refuse_nested(folder: str) -> None:
                 )
 
 
-def opened_again(manifest: Manifest) -> Manifest:
-    """Return the new MANIFEST (the list of files) for an opening of the store. It counts this opening."""
-    return msgspec.structs.replace(manifest, format=formats.FOLDER, epoch=manifest.epoch + 1, copied_at=0)
+def opened_again(manifest: Manifest, revision: int) -> Manifest:
+    """Return the new MANIFEST for an opening of the store, whose files end at ``revision``."""
+    opening = 10**14 + int.from_bytes(os.urandom(6))  # always 15 digits, so that the file's size is predictable
+    openings = dict([*manifest.openings.items(), (opening, revision)][-OPENINGS_MAX:])
+    return msgspec.structs.replace(
+        manifest, format=formats.FOLDER, epoch=manifest.epoch + 1, copied_at=0, openings=openings
+    )
 
 
 def write(files: Files, folder: str, manifest: Manifest) -> None:

@@ -237,6 +237,13 @@ class MongoEngine:
     def last_commit_time(self) -> int:
         return self.window.head.time
 
+    @property
+    def timeline(self) -> int:
+        return self.window.head.time
+
+    async def has_reached(self, revision: int, timeline: int) -> bool:
+        return await self.log.has_reached(revision, timeline)
+
     period_ahead = range(0)  # statements and commits always use the same clock
 
     def revision_reached_by(self, time: int) -> int:

@@ -173,6 +173,23 @@ class Log:
             await asking.ask(None)
             asking = self.confirming
 
+    async def has_reached(self, revision: int, time_us: int) -> bool:
+        """Return whether the commits up to ``revision`` belong to the log whose newest record once had this time."""
+        then = await patiently(self.database.record_at, time_us)
+        if then is None:  # that part of the log has been deleted
+            return self.window.head.horizon >= revision
+        if then[1] >= revision:
+            return True
+        # The commit is later than that record. A restore stops every server, so there was none in between if the
+        # same sequencer has written both.
+        committed_us = await patiently(self.database.time_of, revision)
+        later = None if committed_us is None else await patiently(self.database.record_at, committed_us)
+        return later is not None and await self._sequencer_of(then[0]) == await self._sequencer_of(later[0])
+
+    async def _sequencer_of(self, slot: int) -> str:
+        found, _ = await patiently(self.database.records, slot)
+        return found[0].by
+
     async def append(self, record: Record) -> None:
         """Try to append the next record. Afterwards the window has the record of its slot, whoever has written it."""
         begun = self._now()

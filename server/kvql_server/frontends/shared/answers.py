@@ -106,7 +106,7 @@ def fill_progress(response: pb.Response, progress: Changed | Progress) -> None:
         response.changed.pairs, response.changed.commits, response.changed.percent = progress
     else:
         to = response.progress
-        to.store, to.since, to.revision, to.initial, to.key, _, _, to.time, start = progress
+        to.store, to.since, to.revision, to.initial, to.key, _, _, _, to.time, start = progress
         if start is not None:
             to.now, to.newest, to.pairs, to.pair_bytes, to.prefixes[:] = start
         to.position = progress.position

@@ -18,7 +18,7 @@ from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.history.hidden_changes import first_hidden
 from kvql_server.statements.watching import events, members, positions, replicas, rights
-from kvql_server.statements.watching.positions import Start, View
+from kvql_server.statements.watching.positions import Progress, Start, View
 from kvql_server.statements.watching.running_watches import watches_of
 from kvql_server.statements.watching.watcher import Position, Watcher, Watching, compacted, dropped
 from kvql_server.transaction import Transaction
@@ -37,20 +37,22 @@ async def watch(transaction: Transaction, call: Call) -> Result:
     if command.replica and command.HasField("where"):
         raise errors.error(errors.INVALID, "a replica's watch cannot have a WHERE clause")
     namespace = call.namespace(command.namespace)
-    view = positions.resume(command, call.request.resume, namespace) if call.request.HasField("resume") else None
+    resumed = positions.resume(command, call.request.resume, namespace) if call.request.HasField("resume") else None
     if command.members:
         if command.whole or command.replica:
             raise errors.error(errors.INVALID, "WATCH MEMBERS OF cannot be used to maintain a replica or copy")
         command.after_key = members.pair_key_in(command.after_key)
     record = await call.access.with_pairs(transaction, call.principal, namespace)
     since = await call.access.catalog.since(transaction, namespace)
+    if resumed is not None:
+        await _check_timeline(call, resumed)
     _check_position(command, call, namespace, since, transaction.revision)
     if command.HasField("from_revision") and command.from_revision < record.since >= since > 0:
         raise compacted(f"namespace {namespace} was not public at revision {command.from_revision}", begun=False)
     reach = transaction.reach(namespace)
     keys = None if reach is None else reach.reads
-    if view is not None:
-        _check_view(call, namespace, record, keys, view)
+    if resumed is not None and resumed.view is not None:
+        _check_view(call, namespace, record, keys, resumed.view)
     if command.HasField("from_revision"):
         await _check_horizon(transaction, call, namespace, record)
     where = command.where if command.HasField("where") else None
@@ -85,6 +87,17 @@ async def watch(transaction: Transaction, call: Call) -> Result:
     if command.members:
         columns = events.OF_MEMBERS
     return Result(columns, Watching(watcher), -1)
+
+
+async def _check_timeline(call: Call, resumed: Progress) -> None:
+    """Raise 72000 if the store may have lost commits that the client has seen, because it was restored."""
+    if not resumed.timeline or resumed.store != call.engine.store_id:
+        return
+    if not await call.engine.has_reached(call.request.watch.from_revision, resumed.timeline):
+        raise compacted(
+            "cannot resume the watch: the store has been restored to an earlier state, or the position is too old",
+            begun=False,
+        )
 
 
 def _check_position(command: pb.WatchCommand, call: Call, namespace: str, since: int, newest: int) -> None:

@@ -1,7 +1,7 @@
 """Encode how far a watch has come as a text, so that a client can keep it and continue the watch later.
 
-Clients must not read this text, because its content can change. It names the store, so that revisions of another store
-are never mistaken for those of this one.
+Clients must not read this text, because its content can change. It names the store and its timeline, so that revisions
+of another store, or from before a restore, are never mistaken for those of this one.
 """
 
 from __future__ import annotations
@@ -49,6 +49,8 @@ class Progress(NamedTuple):
     namespace: str = ""
     view: View | None = None
     """None in the positions of releases up to 0.4.0."""
+    timeline: int = 0
+    """``Engine.timeline``, or 0 in the positions of releases up to 0.10.0."""
     time: int = 0
     start: Start | None = None
 
@@ -57,8 +59,8 @@ class Progress(NamedTuple):
         return with_checksum(msgspec.msgpack.encode(self[:-2]).hex())
 
 
-def resume(command: pb.WatchCommand, position: str, namespace: str) -> View | None:
-    """Make a WATCH continue at a position that an earlier one has reported, and return the view of that one. Raises
+def resume(command: pb.WatchCommand, position: str, namespace: str) -> Progress:
+    """Make a WATCH continue at a position that an earlier one has reported, and return the decoded position. Raises
     error 22023 if the position is damaged or belongs to another namespace."""
     text = position.rpartition(".")[0]
     try:
@@ -80,4 +82,4 @@ def resume(command: pb.WatchCommand, position: str, namespace: str) -> View | No
         raise errors.error(
             errors.INVALID, f"the position belongs to a watch on namespace {progress.namespace}, not {namespace}"
         )
-    return progress.view
+    return progress

@@ -205,8 +205,11 @@ class Watcher:
         return self._reached(revision, key, self._until)
 
     def _reached(self, revision: int, key: str, until: int = 0) -> Progress:
-        store, initial = self._call.engine.store_id, self._snapshot is not None
-        return Progress(store, self._since, revision, initial, key, self.namespace, self._view, until)
+        engine = self._call.engine
+        initial = self._snapshot is not None
+        return Progress(
+            engine.store_id, self._since, revision, initial, key, self.namespace, self._view, engine.timeline, until
+        )
 
     @property
     def _known_until(self) -> int:

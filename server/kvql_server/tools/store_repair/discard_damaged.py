@@ -93,7 +93,7 @@ def log_empty_commit(files: Files, path: str) -> Folder:
     clock = SystemClock()
     clock_file.start(clock, files, path, read_lead(store).trusted_time(state.time), may_write=True)
     time = max(clock.now(), state.time)
-    folder = Folder(files, path, manifest.opened_again(state.manifest), Lock())
+    folder = Folder(files, path, manifest.opened_again(state.manifest, state.revision), Lock())
     segment = folder.new_segment(reserves=False)
     if state.manifest.format < folder.manifest.format:
         logger(_LOGGER_NAME).warning(formats.UPGRADED, path, state.manifest.format, folder.manifest.format)

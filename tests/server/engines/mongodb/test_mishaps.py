@@ -24,6 +24,7 @@ from kvql_server.engines.mongodb.engine import MongoEngine
 from kvql_server.system import exits
 from kvql_server.system.clock import SystemClock
 
+from tests.restored_watches import check_watches_after_restore
 from tests.server.engines.mongodb.engines import settle
 from tests.server.engines.mongodb.fake import Connection, FakeMongo, Faults
 from tests.server.engines.mongodb.mongodb import running
@@ -340,3 +341,16 @@ def test_health_follows_mongodb_and_a_restore_ends_the_server(mongodb, tmp_path)
             assert server.process.wait(WAIT_S) == exits.STOPPED and "was restored" in server.logs[0].read_text()
         finally:
             server.stop()
+
+
+@pytest.mark.guarantee("mongodb")
+@real
+def test_a_watch_does_not_resume_across_a_restore(mongodb, tmp_path):
+    def save():
+        wait_until(lambda: not database.log.count_documents({"todo": True}))
+        backup.update(dump(database))
+
+    backup = {}
+    with new_database(mongodb) as (url, database):
+        server = Server(tmp_path, arguments=("--engine", url))
+        check_watches_after_restore(server, save, lambda: restore(database, backup))
