@@ -29,6 +29,9 @@ PROVISIONAL: Final = 1 << 62
 
 Send: TypeAlias = Callable[[str, bytes], Awaitable[bytes]]
 """Sends a message to ``answer`` of the server with a URL, and returns the answer. Raises OSError if none comes."""
+KeyLimit: TypeAlias = Callable[[str, int, int], int | None]
+"""Gets a storage, its number of pairs, and the number that a commit would add. Returns how many pairs the storage may
+have, or None if there is no limit. Raises 53400 if the commit doesn't fit."""
 
 
 class Alone(Exception):
@@ -150,6 +153,9 @@ class PeerEngine(ManagedEngine, Protocol):
 
     async def expire(self) -> bool:
         """Commit the removal of the pairs that have expired, or of many of them. Return whether more may be left."""
+
+    def limit_keys(self, limit: KeyLimit) -> None:
+        """Enforce ``limit`` on commits that add pairs. A check before the commit can't see concurrent commits."""
 
     async def find_duplicate(
         self, puts: Sequence[Put], written: Callable[[str, str], Write | None], claimed: dict[str, str]

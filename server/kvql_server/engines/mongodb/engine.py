@@ -33,7 +33,7 @@ from kvql_server.engines.mongodb.sequencer import CLAIM_S, Proposal, Sequencer
 from kvql_server.engines.mongodb.snapshots import Snapshot
 from kvql_server.engines.mongodb.upkeep import Upkeep
 from kvql_server.engines.mongodb.watching import Watches
-from kvql_server.engines.peers import PROVISIONAL, Alone, Send, too_large
+from kvql_server.engines.peers import PROVISIONAL, Alone, KeyLimit, Send, too_large
 from kvql_server.engines.row_layouts import Scrub
 from kvql_server.engines.sizes import value_bytes
 from kvql_server.engines.store_lock import Lock
@@ -211,6 +211,7 @@ class MongoEngine:
         self.scrubs: dict[str, Sequence[Scrub]] = {}
         self._in_memory = InMemory(self.window)
         self._followed: tuple[str, ...] = ()
+        self._key_limit: KeyLimit = lambda storage, pairs, added: None
         self._numbers = itertools.count()
         self._is_closed = False
         self.chores = Upkeep(self)
@@ -357,6 +358,7 @@ class MongoEngine:
                     group, read = draft.group(f"{sequencer.id}.{next(self._numbers)}")
                     claimant = claimant or (group.id if tries >= _INSISTS_AFTER else "")
                     proposal = Proposal(draft.slot, group, read, [*draft.spans], draft.now, draft.until, claimant)
+                    proposal.max_keys = self._max_keys(draft)
                     landed = await sequencer.submit(proposal)
                 if landed is not None:
                     claimant = ""
@@ -373,6 +375,19 @@ class MongoEngine:
         raise errors.error(
             errors.CONFLICT, "could not serialize access due to repeated conflicts with concurrent commits", hint=hint
         )
+
+    def limit_keys(self, limit: KeyLimit) -> None:
+        self._key_limit = limit
+
+    def _max_keys(self, draft: Draft) -> dict[str, int]:
+        """Return the limits of the storages that a draft adds pairs to. Raises 53400 if it exceeds one."""
+        limits = {}
+        for storage, (added, _, _) in draft.growth.items():
+            if added > 0:
+                pairs, _, _ = self.window.size(storage, draft.base) or EMPTY
+                if (limit := self._key_limit(storage, pairs, added)) is not None:
+                    limits[storage] = limit
+        return limits
 
     async def _wait_for_applying(self) -> float:
         """Wait while applying lags, and return the seconds. Raises ``Unreachable`` only if it makes no progress."""

@@ -25,7 +25,7 @@ from kvql_server.engines.mongodb import database
 from kvql_server.engines.mongodb.database import Gathered
 from kvql_server.engines.mongodb.log import Log
 from kvql_server.engines.mongodb.recent_log_cache import Logged, weight
-from kvql_server.engines.mongodb.records import NEVER, RECORD_BYTES, Group, Record, Span, encode
+from kvql_server.engines.mongodb.records import EMPTY, NEVER, RECORD_BYTES, Group, Record, Span, encode
 from kvql_server.engines.peers import Send
 
 _LOG: Final = logging.getLogger("kvql.server")
@@ -54,6 +54,8 @@ class Proposal(msgspec.Struct, array_like=True):
     horizon: int = 0
     swept: int = 0
     erased: int = 0
+    max_keys: dict[str, int] = {}
+    """It is not valid if it would take one of these storages above so many pairs."""
 
 
 class _Message(msgspec.Struct, array_like=True):
@@ -192,7 +194,8 @@ class Sequencer:
             if (group := proposal.group) is None:
                 continue
             more = len(encode(group))
-            if size + more <= RECORD_BYTES and now < proposal.until and self._is_valid(proposal, group, written):
+            fits = size + more <= RECORD_BYTES and self._has_room(proposal, [*groups, group])
+            if fits and now < proposal.until and self._is_valid(proposal, group, written):
                 self._claims.pop(proposal.claimant, None)
                 groups.append(group)
                 written += group.written
@@ -215,6 +218,14 @@ class Sequencer:
             self._claims[proposal.claimant] = _Claim(time.monotonic() + CLAIM_S, places, proposal.spans)
         else:
             self._claims.pop(proposal.claimant, None)
+
+    def _has_room(self, proposal: Proposal, groups: list[Group]) -> bool:
+        """Return whether a record with these groups would keep to the ``max_keys`` of a proposal."""
+        for storage, max_keys in proposal.max_keys.items():
+            added = sum([group.sizes.get(storage, EMPTY)[0] for group in groups])
+            if self._window.sizes.get(storage, EMPTY)[0] + added > max_keys:
+                return False
+        return True
 
     def _is_valid(self, proposal: Proposal, group: Group, written: list[str]) -> bool:
         """``written`` has the sorted places of the groups before it in the same record."""

@@ -54,6 +54,17 @@ class Quotas:
         self._unfinished = Counter[str]()
         """The number of unfinished large commits to each namespace with a quota."""
         self._evictors: dict[str, Evictor] = {}
+        if self._peers is not None:
+            self._peers.limit_keys(self._key_limit)
+
+    def _key_limit(self, storage: str, pairs: int, added: int) -> int | None:
+        """See ``peers.KeyLimit``."""
+        quota = self._catalog.quotas.get(storage)
+        if quota is None or quota.evicts or quota.max_keys is None:
+            return None
+        if pairs + added > quota.max_keys:
+            raise _full(quota, pairs, quota.max_keys, "rows" if quota.is_table else "keys", "max_keys")
+        return quota.max_keys
 
     def size(self, storage: str) -> tuple[int, int]:
         """Return the pairs and the bytes that count for the quota of a namespace."""

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
+import kvql
 from tests.server.engines.mongodb import test_servers
 from tests.server.engines.mongodb.confirmations import counting
 from tests.server.engines.mongodb.test_servers import fails, rows
@@ -106,6 +107,32 @@ def test_quotas_and_eviction(two):
         one.execute("PUT a 1, b 1, c 1")
         other.execute("PUT new ?", [number])
         assert rows(one, "COUNT") == [(3,)] and one.get("new") == number
+
+
+@pytest.mark.guarantee("mongodb")
+@pytest.mark.parametrize(
+    "script",
+    [
+        "PUT {key} 1",
+        "INSERT INTO {name} VALUES ('{key}', 1) RETURNING key",
+        "BEGIN; PUT {key} 1; COMMIT",
+        "PUT {key} 1; PUT {key}b 1; PUT {key}c 1",
+    ],
+    ids=["put", "returning", "transaction", "grouped"],
+)
+def test_concurrent_writers_fill_max_keys_exactly(servers, two, script):
+    one, _, name = two
+    one.execute(f"ALTER NAMESPACE {name} SET (max_keys = 10)")
+
+    def fill(writer):
+        with servers[writer % 2].connect(name) as connection, pytest.raises(kvql.Error) as raised:
+            for number in range(11):
+                connection.executescript(script.format(name=name, key=f"k{writer}_{number}"))
+        return raised.value.sqlstate
+
+    with ThreadPoolExecutor(8) as threads:
+        assert set(threads.map(fill, range(8))) == {"53400"}
+    assert rows(one, "COUNT") == [(10,)]
 
 
 @pytest.mark.parametrize("options", ["", "WITH (max_keys = 1000)"], ids=["stale", "quota"])
