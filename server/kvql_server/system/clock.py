@@ -12,6 +12,10 @@ minute::
     store's time     09:00             09:00      17:01
 
 If the jump is larger, or happens while a server is running, the statement time waits for that minute too.
+
+A machine can also boot with a wrong clock, which NTP corrects soon afterwards. So if a store is opened just after a
+reboot, the time since its last use counts as a jump. That is nearly always real *downtime*, so statements follow it at
+once however long it is, and nothing is logged.
 """
 
 from __future__ import annotations
@@ -40,6 +44,8 @@ LOGGED_US: Final = 5_000_000
 """If the store's time and the system's clock differ by more than this (5 s, in microseconds), a warning is logged."""
 PAUSE_MAX_US: Final = 3 * 86_400_000_000
 """The longest jump that counts as a pause. Three days cover a weekend."""
+BOOTING_US: Final = 120_000_000
+"""The uptime after which a machine is assumed to have set its clock."""
 _RELOAD_US: Final = 1_000_000
 """The interval at which a program looks at the state that other programs have saved."""
 _REAL_TIME: Final = time.time_ns
@@ -103,12 +109,17 @@ class SavedClock(NamedTuple):
     """The store's time."""
     doubted: Reading | None = None
     """The system's clock when it was first seen to have jumped ahead, if the store has not followed it yet."""
+    is_downtime: bool = False
+    """Whether that jump is the time across a reboot."""
 
 
 class ClockFile(Protocol):
     """The place where the processes of a store share a ``SavedClock``."""
 
     def read(self) -> SavedClock | None: ...
+
+    def time_before_reboot(self) -> int:
+        """Return the latest time that a process saved during an earlier boot, or 0."""
 
     def write(self, state: SavedClock) -> None: ...
 
@@ -123,6 +134,8 @@ def _continued(saved: SavedClock, system: Reading, newest: int) -> SavedClock:
     time in the store's files."""
     expected = saved.trusted.at(system.uptime)
     doubted = saved.doubted
+    # a clock that has since been set back still shows the same downtime, or a part of it
+    is_downtime = saved.is_downtime and doubted is not None and system.time <= doubted.at(system.uptime) + JUMP_US
     if doubted is not None and newest > saved.trusted.at(doubted.uptime) + JUMP_US + LOGGED_US:
         doubted = None  # another process has written since the minute ended, and its clock shows in ``newest``
     if doubted is not None and system.uptime - doubted.uptime >= JUMP_US:
@@ -133,10 +146,18 @@ def _continued(saved: SavedClock, system: Reading, newest: int) -> SavedClock:
     if system.time > max(expected, newest) + JUMP_US:
         if doubted is None or abs(doubted.at(system.uptime) - system.time) > JUMP_US:
             doubted = system
-        return SavedClock(Reading(expected, system.uptime), doubted)
+        return SavedClock(Reading(expected, system.uptime), doubted, is_downtime)
     if _is_behind(system, newest):
         passed = system.uptime - saved.trusted.uptime
         return SavedClock(Reading(expected - passed // SLOWER, system.uptime))
+    return SavedClock(system)
+
+
+def _first_of_boot(before: int, system: Reading, newest: int) -> SavedClock:
+    """Return the state for the first process since the machine booted. ``before`` is ``time_before_reboot``."""
+    last_use = max(before, newest)
+    if before and system.uptime < BOOTING_US and system.time > last_use + JUMP_US:
+        return SavedClock(Reading(last_use, system.uptime), system, is_downtime=True)
     return SavedClock(system)
 
 
@@ -170,6 +191,7 @@ class SystemClock:
         self._at = self.steady()  # the time of the monotonic clock when the store's time was ``_then``
         self._compare_at = 0
         self._doubted: Reading | None = None
+        self._is_downtime = False
         self._differs = False
         self.pause_us = 0
         self._pause_limit_us = 0
@@ -219,19 +241,20 @@ class SystemClock:
         self._uptime_offset = system.uptime - steady
         saved = file.read()
         if saved is None or saved.trusted.uptime > system.uptime + LOGGED_US:
-            state = SavedClock(system)
+            state = _first_of_boot(file.time_before_reboot(), system, newest)
         else:
             state = _continued(saved, system, newest)
         jump_us = system.time - max(state.trusted.time, newest)
         self._pause_limit_us = 0 if state.doubted is None else _pause_limit(jump_us)
         if not may_write and state.doubted is None:
             state = SavedClock(system)
-        elif not may_write:  # it could not record that a large jump has lasted, so its statements follow any jump
+        elif state.is_downtime or not may_write:  # a reader could not record that a large jump has lasted
             self._pause_limit_us = jump_us + LOGGED_US
         self._last = self._then = state.trusted.time
         self._at = steady
         self._compare_at = 0
         self._doubted = state.doubted
+        self._is_downtime = state.is_downtime
         self.advance_to(newest)
         self._file = file
         self._reload_at = steady + _RELOAD_US
@@ -260,7 +283,7 @@ class SystemClock:
             is_predicted = now > system.time or abs(saved.trusted.at(system.uptime) - now) <= LOGGED_US
             if is_predicted and saved.doubted == self._doubted:
                 return
-        self._saved = SavedClock(Reading(now, system.uptime), self._doubted)
+        self._saved = SavedClock(Reading(now, system.uptime), self._doubted, self._is_downtime)
         self._file.write(self._saved)
 
     def _compare(self, system: int) -> int:
@@ -276,6 +299,7 @@ class SystemClock:
         if self._doubted is not None and reading.uptime - self._doubted.uptime >= JUMP_US:
             now = max(now, min(system, self._doubted.at(reading.uptime)))  # a further jump needs its own minute
             self._doubted = None
+            self._is_downtime = False
         self._doubted = (self._doubted or reading) if system - now >= JUMP_US else None
         if now > system:
             now -= min(now - system, passed // SLOWER)
@@ -284,6 +308,7 @@ class SystemClock:
         now = self._last = max(now, self._last)
         if self._doubted is None:
             self._pause_limit_us = 0
+            self._is_downtime = False
         elif self._follows_pauses:
             self._pause_limit_us = _pause_limit(system - now) or self._pause_limit_us
         self.pause_us = max(0, min(system - now, self._pause_limit_us))
@@ -293,7 +318,7 @@ class SystemClock:
             self._then, self._at = now, steady
         if self._file is not None:
             self._save_changes(now, reading)
-        if (abs(now - system) > LOGGED_US) != self._differs:
+        if (abs(now - system) > LOGGED_US) != self._differs and not self._is_downtime:
             self._differs = not self._differs
             self._log_difference(now - system)
         return now

@@ -87,9 +87,47 @@ def test_a_clock_that_is_far_behind_is_also_noticed_after_a_command_that_only_re
     assert [ahead_s(0, 0), ahead_s(DAY_S, 0), ahead_s(100, -WRONG_S), ahead_s(1, 0)] == [0, 0, -1, 0]
 
 
-def test_after_a_reboot_the_clock_is_trusted(command, monkeypatch):
+def test_the_clock_is_trusted_once_a_rebooted_machine_has_had_time_to_set_it(command, monkeypatch):
     monkeypatch.setattr(uptime, "boot", lambda: "another boot")
-    assert command(1, WRONG_S) == WRONG_S
+    assert command(121, WRONG_S) == WRONG_S
+
+
+@pytest.mark.guarantee("commit-order")
+@pytest.mark.parametrize("wrong_s", [8 * 3600, WRONG_S])
+def test_a_wrong_clock_just_after_a_reboot_is_not_followed(command, monkeypatch, wrong_s):
+    monkeypatch.setattr(uptime, "boot", lambda: "another boot")
+    assert [command(1, wrong_s), command(20, wrong_s), command(20, 0)] == [-1, -1, 0]
+
+
+@pytest.mark.parametrize("down_s", [3600, WRONG_S])
+@pytest.mark.parametrize("has_backup", [False, True])
+def test_downtime_only_delays_erasure(machine, tmp_path, monkeypatch, caplog, down_s, has_backup):
+    def opened():
+        clock = machine.clock()
+        opening.in_folder(str(tmp_path), clock).close_now()
+        assert clock.statement_time() == machine.true
+        return clock
+
+    opened()
+    monkeypatch.setattr(uptime, "boot", lambda: "another boot")
+    machine.begun += down_s * SECOND
+    if has_backup:  # its process reads the clock first
+        clock_file.start(machine.clock(), OsFiles(), str(tmp_path), 0, may_write=True)
+    for _ in range(2):
+        machine.wait(10)
+        clock = opened()
+        assert clock.now() < machine.true - (down_s - 60) * SECOND
+    machine.wait(60)
+    assert clock.now() == opened().now() == machine.true
+    assert not caplog.records
+
+
+def test_a_store_that_is_only_used_just_after_each_boot_still_erases(command, monkeypatch):
+    ahead_days = []
+    for days in (1, 2, 3):
+        monkeypatch.setattr(uptime, "boot", lambda days=days: f"boot {days}")
+        ahead_days.append(round(command(1, days * DAY_S) / DAY_S))
+    assert ahead_days == [0, 1, 2]
 
 
 @pytest.mark.parametrize("content", [b"", b"x" * 100, bytes(100)], ids=["empty", "text", "zeros"])
@@ -136,3 +174,17 @@ def test_faketime(tmp_path):
     command = ["faketime", "-f", "+400d", sys.executable, "-c", program, tmp_path]
     environment = {**os.environ, "NO_FAKE_STAT": "1"}
     check_no_damage(tmp_path, lambda: subprocess.run(command, env=environment, check=True, timeout=120))
+
+
+@pytest.mark.guarantee("commit-order")
+def test_a_program_that_starts_at_boot_under_a_wrong_clock_erases_nothing(tmp_path, monkeypatch):
+    def wrong_run():
+        booted = uptime.from_kernel()
+        monkeypatch.setattr(uptime, "boot", lambda: "another boot")
+        monkeypatch.setattr(uptime, "from_kernel", lambda real=uptime.from_kernel: real() - booted + SECOND)
+        with time_machine.travel(time.time() + WRONG_S), kvql.connect(tmp_path, autocommit=True) as con:
+            con.executescript("UPSERT c 3; VACUUM")
+
+    if uptime.from_kernel() is None:
+        pytest.skip("the uptime of this system can't be simulated")
+    check_no_damage(tmp_path, wrong_run)

@@ -25,6 +25,8 @@ NAME: Final = "CLOCK"
 _BODY: Final = struct.Struct("<64s4q")
 """The name of the boot, the store's time with its uptime, and the doubted time with its uptime (or two zeros)."""
 _CHECKSUM_BYTES: Final = 4
+_DOWNTIME: Final = b"\1"
+"""Follows the checksum if the doubted jump spans a reboot. Files up to release 0.10 end with the checksum."""
 
 
 def start(clock: Clock, files: object, folder: str, newest: int, *, may_write: bool) -> None:
@@ -72,16 +74,29 @@ class _File:
 
     def read(self) -> SavedClock | None:
         """Return the state that a process has saved during this boot, or None."""
+        boot, state = self._read()
+        return state if boot == self._boot else None
+
+    def time_before_reboot(self) -> int:
+        boot, state = self._read()
+        if state is None or boot == self._boot:
+            return 0
+        # Accept a time that was still in doubt. Otherwise a store that is only used briefly after each boot would
+        # never erase anything.
+        return (state.doubted or state.trusted).time
+
+    def _read(self) -> tuple[bytes, SavedClock | None]:
+        """Return the name of a boot, and the state that was saved during it."""
         with suppress(OSError), closing(OsReader().open(self._path)) as file:
             for _ in range(2):  # another process may be writing it at this moment
-                data = file.read_at(_BODY.size + _CHECKSUM_BYTES, 0)
+                data = file.read_at(_BODY.size + _CHECKSUM_BYTES + len(_DOWNTIME), 0)
                 body = data[: _BODY.size]
-                if len(body) == _BODY.size and data == body + _checksum(body):
-                    saved_boot, now, now_uptime, doubted, doubted_uptime = _BODY.unpack(body)
-                    if saved_boot.rstrip(b"\0") != self._boot:
-                        return None
-                    return SavedClock(Reading(now, now_uptime), Reading(doubted, doubted_uptime) if doubted else None)
-        return None
+                if len(body) == _BODY.size and data.startswith(body + _checksum(body)):
+                    boot, now, now_uptime, doubted, doubted_uptime = _BODY.unpack(body)
+                    is_downtime = data[_BODY.size + _CHECKSUM_BYTES :] == _DOWNTIME
+                    jump = Reading(doubted, doubted_uptime) if doubted else None
+                    return boot.rstrip(b"\0"), SavedClock(Reading(now, now_uptime), jump, is_downtime)
+        return b"", None
 
     def write(self, state: SavedClock) -> None:
         if not self._may_write:
@@ -90,4 +105,4 @@ class _File:
         with suppress(OSError, struct.error):
             body = _BODY.pack(self._boot, *state.trusted, *(state.doubted or (0, 0)))
             with closing(OsFile(open_lock_file(self._path), self._path)) as file:
-                file.write_at(body + _checksum(body), 0)
+                file.write_at(body + _checksum(body) + (_DOWNTIME if state.is_downtime else b"\0"), 0)
