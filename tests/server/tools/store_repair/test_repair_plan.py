@@ -19,6 +19,7 @@ from kvql_server.tools.store_repair import repair_plan
 from kvql_server.tools.stored_pairs import contents
 from kvql_server.tools.verify.check_store import NoStore, examine
 from kvql_server.tools.verify.findings import Effect
+from msgspec.structs import replace
 
 from tests.folders import Opener, as_server, with_checkpoints
 from tests.hash_tables import RECORDS, abandon, commit, ends, expected, log_of, saved_file, state_of
@@ -111,7 +112,8 @@ def test_a_manifest_is_built_from_the_other_files(open_folder: Opener, store: Pa
     assert f"MANIFEST will be rebuilt from {saved} and 1 log segment," in said
     assert "up to revision 9" in said
     new = manifest.decode(path.read_bytes(), "MANIFEST")
-    assert new == found
+    # Newer commits may have been lost with MANIFEST, so without the openings no watch can resume.
+    assert new == replace(found, openings={})
     assert contents(OsReader(), str(store), new) == before
     assert reopened(store) == (expected(RECORDS), RECORDS + 2)
 
