@@ -1,4 +1,9 @@
-"""Bring a connection back to its home server. ``reconnecting.next_move`` is the rule; this module runs the probes."""
+"""Bring a connection back to its home server. ``reconnecting.next_move`` is the rule; this module runs the probes.
+
+After a rolling restart, the clients are therefore spread as they were before. A connection only moves between two
+statements, and not while it has a transaction, a lock, a WATCH, an unfinished result, a temporary table, ``PRAGMA
+foreign_keys = OFF`` or a value for ``currval()``, which any use of a sequence gives it.
+"""
 
 from __future__ import annotations
 

@@ -9,6 +9,11 @@ all of these are true:
 - Its connection has made such a read before, and the server has all the writes that the client has told it about.
 
 Only the requests that this module recognises can lag. Views, system tables and anything new are exact.
+
+The lag is measured with a monotonic clock, so it doesn't depend on synchronized clocks, and a server that is cut off
+from MongoDB stops answering once it has passed. Reads inside a client method that may write are exact. Dropping the
+namespace or lowering the option can also take one lag to reach other servers. A client that spreads its connections
+over several servers without passing on its revisions can miss its own write, or read an older value than before.
 """
 
 from __future__ import annotations

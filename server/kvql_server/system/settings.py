@@ -29,7 +29,8 @@ class Settings(Struct, frozen=True):
     """The folder that contains the store and ``users.json``."""
     create_store: bool | None = None
     """Whether the server creates a store if none exists. By default, it does so unless the ``certs`` folder has a
-    record of an earlier store at the same location, whose disk may not be mounted."""
+    record of an earlier store at the same location, whose disk may not be mounted, or of another store that the
+    server has used with the same ``data`` folder."""
     certs: str = "certs"
     """The folder that contains the server's certificate and private key (``server.pem`` and ``server.key``)."""
     listen: str = "127.0.0.1:7443"

@@ -1,4 +1,12 @@
-"""Read all pairs of a store from its files, to hash or check them. This does not change the files."""
+"""Read all pairs of a store from its files, to hash or check them. This does not change the files.
+
+A view is doubtful if this release rejects its query, or if it was created on the PostgreSQL port with a time zone such
+as 'CET', which has no daylight saving time. For a view that queries documents or uses AS OF, only unsupported features
+are reported.
+
+While a row breaks a unique constraint, RESTORE can bring back such a duplicate. If the table has been renamed since, or
+is in MongoDB, the constraint must be dropped first.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Read the URL of a store in etcd: ``etcd://HOST:PORT,HOST:PORT/PREFIX?OPTION=VALUE``."""
+"""Read the URL of a store in etcd: ``etcd://HOST:PORT,HOST:PORT/PREFIX?OPTION=VALUE``.
+
+etcd raises ``lease`` to at least 1.5 times its ``--election-timeout``. If etcd has no quota (``--quota-backend-
+bytes=-1``), ``quota`` is the only limit. The password is read at startup, so the servers must be restarted after it has
+changed.
+"""
 
 from __future__ import annotations
 

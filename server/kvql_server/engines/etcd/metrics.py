@@ -1,6 +1,9 @@
 """Read the state of a member of etcd from its metrics.
 
 Newer releases, such as 3.5.30, let only the user root call ``Status``. Everybody who can connect may read the metrics.
+
+If neither call works, writes can't be refused before etcd fills up, and the server logs a warning. The operator must
+then monitor the size, or upgrade etcd to 3.5.32 or 3.6.12.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 When etcd reaches its quota, it refuses every write until an operator has made room: the store could then not even be
 opened, because this needs a lease. So the log stops growing early enough for one more checkpoint. Reads go on.
+
+etcd keeps replaced data until it is compacted, so the faster a store is written, the less of it fits.
 """
 
 from __future__ import annotations

@@ -14,6 +14,10 @@ A store normally continues from the newest time in its files, which would now ex
 early. So before the first commit that is dated ahead, it commits a :class:`Lead`, which says how far its time had
 really got. That record is an ordinary pair in the system namespace, so it reaches other processes, layers and backups
 in the same way as the commits that it describes.
+
+While commit times stand still, rows look too new and their history is kept for longer. Only the latest such period is
+remembered. A SHOW HISTORY condition that selects part of it gives a notice, but comparisons with ``key.updated_at`` or
+``key.created_at`` don't. ``reset-time`` ends the period, and then changes only commit times.
 """
 
 from __future__ import annotations

@@ -3,6 +3,11 @@
 A document has copies of the fields that MongoDB compares exactly as KVQL does. MongoDB decides only about pairs whose
 fields have the expected type, and that are not newer than the snapshot. All others are returned, and the query judges
 them. So results, notices and errors are those of a full scan.
+
+The shards evaluate leading conditions with ``=``, ``<``, ``<=``, ``>``, ``>=``, IN or BETWEEN. If the whole WHERE
+clause has this form, they also compute aggregates, grouped by top-level fields, and the groups must fit in
+``query_bytes_max``. They can't filter with AS OF, with privileges on a prefix, or after the transaction has written to
+the namespace.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ leaves the key out, unless a field is NULL. So two pairs with the same term writ
 Only the server that creates an index knows of it until the catalog has it. This server fills it from a snapshot, and
 then adds what has changed since. The last of these steps is in the commit that changes the catalog.
 If a column is renamed, its indexes keep their ids, and so their entries.
+
+A new unique index is filled from committed pairs, so a DELETE of duplicates must be committed first. ``pg_table_size``
+includes the size of a table's indexes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Fill an empty database with the pairs of another store. They keep their revisions and times."""
+"""Fill an empty database with the pairs of another store. They keep their revisions and times.
+
+With the ``clusterManager`` role, the pairs are spread evenly across the shards. Otherwise they all go to one shard
+until the balancer moves them. Requests for a key range wait briefly while it moves.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,12 @@
 
 A server stops for good if the log no longer has its newest record, or if its clock is far ahead of MongoDB's. All its
 writes pass through ``Log.change``, which checks both.
+
+The store's time follows whichever server is furthest ahead, so expiry is only as accurate as the servers' clocks. An
+expired pair counts towards quotas until upkeep has removed it.
+
+The health endpoint returns 503 once the shard that holds the log has been silent for ``SILENT_S``. It doesn't check the
+other shards.
 """
 
 from __future__ import annotations

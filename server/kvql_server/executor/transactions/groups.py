@@ -8,6 +8,9 @@ A group, even of a single write, is first tried *unconfirmed*: on the state that
 other servers have committed since. The sequencer refuses it if anything that it has read has changed, including
 privileges and definitions, or if any explicit lock has. So a group that lands has seen the current state. If it doesn't
 land, or writes nothing, its results are discarded. The server then confirms its state, and runs the writes again.
+
+A write that contains RETURNING or a query also needs a confirmation. So do changes to definitions, Redis commands on
+collections, and writes that add to a namespace with a quota and no eviction.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """Answer HTTP requests from the copies of public namespaces.
 
 The URL of a pair is ``/NAMESPACE/KEY``. The key is all that follows, decoded once: ``%2F`` is a slash, ``+`` a plus.
+
+``max_age`` is rounded down to whole seconds. If it is 0, nginx only uses its cached copy when no gateway responds. The
+gateway ignores the Range header, which nginx supports. After an outage, readers get current values again within a
+second or two.
 """
 
 from __future__ import annotations

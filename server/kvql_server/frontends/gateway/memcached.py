@@ -8,6 +8,9 @@ carries out its commands in order. So an old value never replaces a newer one.
 After a connection was lost, or if a node does not read, commands are missing. Then the node may contain old values, and
 the gateway removes all of them (``flush_all``) as soon as it reaches the node again. A node that refuses this
 command gets no values.
+
+memcached only holds strings, numbers and JSON values of up to 1 MB, whose keys have at most 200 characters from ``A-Z
+a-z 0-9 _ ~ : / -``. Nodes must not be started with ``-F``, which disables ``flush_all``.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 The leader must know the client's address, for example to limit failed logins. So each forwarded call has the address in
 its metadata, with a signature. Its key is the ``secret`` of the leader, which only servers of the store can read.
+
+A standby counts as ready for systemd, and its gRPC health service reports SERVING while it can reach the leader. While
+there is no leader, gRPC clients get 08006 and Redis clients get LOADING. A standby only has the metrics ``leader``,
+``lag_seconds``, ``commits_total`` and ``certificate_days``. On SIGHUP, it rereads the ``ca.pem`` with which it verifies
+the leader. Its port doesn't change when it takes over.
 """
 
 from __future__ import annotations

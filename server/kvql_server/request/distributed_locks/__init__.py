@@ -9,4 +9,7 @@ are only valid while it keeps renewing its *lease*, a pair that expires.
 
 Start with ``coordinator``, which connects the sessions to the other modules. ``publisher`` commits this server's
 claims, ``mirror`` enters those of other servers into the lock table, and ``records`` defines the pairs.
+
+If a transaction locks more than 5,000 rows of a table, other servers treat all of that table's rows as locked. A view
+can't take an advisory lock.
 """

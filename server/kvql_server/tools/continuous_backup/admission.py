@@ -7,6 +7,9 @@ original has been silent, because a store that is backed up by cron is silent mo
 A takeover by the wrong folder would hide the newest commits too. So a store that hasn't seen the newest point must
 also name that point's revision with ``--give-up``. A restore with ``--as-of`` has seen it, and left commits out on
 purpose.
+
+After a mistaken takeover, the ID of the right store is the ``newest_store`` in the wrong store's ``restored.json``. An
+unrelated store can never take over.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 obstore reports every 404 as a missing object, and every 409 as an existing one. Neither status proves that: a proxy
 may return 404 while its backend restarts, and S3 returns 409 for a write that should be retried. So an object only
 counts as missing if the bucket's listing agrees.
+
+Every object is sent with the checksum that Object Lock requires. ``storage_interface`` has the timeouts, and
+``far_end`` the retries.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 If the commits since then are all in the log, the log is cut, and the store is exactly as it was. Otherwise the pairs
 are computed from the history, as for ``backup --as-of``, and the history up to that revision is copied.
+
+The second case, in which no restore point has the revision in its log, uses the next point and prints a warning.
 """
 
 from __future__ import annotations

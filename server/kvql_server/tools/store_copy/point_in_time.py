@@ -2,6 +2,8 @@
 
 Pairs and definitions come from the history. Other records of the catalog, such as users and counters, have none: those
 that existed then are copied as they are now. A namespace that was removed permanently does not come back.
+
+A user's unreviewed commits can be accepted in the copy, but not undone, because the copy has no earlier history.
 """
 
 from __future__ import annotations

@@ -10,6 +10,9 @@ The new directory comes from the other files:
   keys that save changed, and those that aren't in its other layers are lost. Without a history, any key may be lost.
 - The map itself can only be replaced if all layers have its revision, as after VACUUM. Otherwise they may contain
   deleted pairs, and only the map knew that these no longer count.
+
+So a layer from before the last merge loses nothing if its data blocks are intact. Otherwise its namespaces lose their
+history and the range of keys that it covered.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 A step of the history stores only the old value, and takes the new one from the next step or from the current pair.
 So the steps of a lost pair are incomplete. They are erased in the same way as by PURGE: SHOW HISTORY counts them as
 erased, an undo doesn't bring the pair back, and a watcher that would miss its disappearance gets an error.
+
+A namespace loses its whole history instead if it has collections, if the log is damaged too, or if a damaged key has
+changed since the last checkpoint.
 """
 
 from __future__ import annotations
