@@ -91,9 +91,12 @@ async def watch(transaction: Transaction, call: Call) -> Result:
 
 async def _check_timeline(call: Call, resumed: Progress) -> None:
     """Raise 72000 if the store may have lost commits that the client has seen, because it was restored."""
+    command = call.request.watch
     if not resumed.timeline or resumed.store != call.engine.store_id:
         return
-    if not await call.engine.has_reached(call.request.watch.from_revision, resumed.timeline):
+    if command.replica and command.whole:
+        return  # it gets all the pairs again and compares them with its own: see ``_check_view``
+    if not await call.engine.has_reached(command.from_revision, resumed.timeline):
         raise compacted(
             "cannot resume the watch: the store has been restored to an earlier state, or the position is too old",
             begun=False,
