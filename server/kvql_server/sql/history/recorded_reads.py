@@ -119,11 +119,15 @@ def word(sign: str, path: Path) -> str:
 
 def paths_in(facts: str, sign: str) -> list[Path]:
     """Return the paths of the words with this sign."""
+    if sign not in facts:
+        return []
     texts = [one[1:] for one in facts.split(" ") if one.startswith(sign)]
     return [tuple(map(_unescaped, text.split("."))) if text else () for text in texts]
 
 
 def _unescaped(name: str) -> str:
+    if "%" not in name:
+        return name
     for code, escape in reversed(_ESCAPES.items()):
         name = name.replace(escape, chr(code))
     return name

@@ -7,6 +7,7 @@ storages and counters, but no keys or values, because PURGE doesn't rewrite thes
 
 from __future__ import annotations
 
+import re
 import sys
 import zlib
 from base64 import b64decode, b64encode
@@ -34,6 +35,8 @@ _UNTOUCHED: Final = "u"
 _COLUMN: Final = "c"
 _FIELD: Final = "f"
 _CACHED_COMMITS_MAX: Final = 100
+_ONLY_UNDOS: Final = re.compile(r"[^\n]*(?:\n[^\n]*\t(?:[a-z]+ #[\d.]+|-|- \[|- %[^\t\n]*))+")
+"""Matches lines whose facts are the range of an undo, nothing, the mark of a transaction, or a record."""
 
 
 class Choice(NamedTuple):
@@ -90,6 +93,14 @@ class UndoRecord:
         for storage, name in sorted(choice.counters, key=str):
             words.append(word(COUNTS, (storage, _COLUMN if isinstance(name, int) else _FIELD, str(name))))
         return commit_statement_format.line_of((), "", " ".join(words))
+
+
+def has_only_undos(lines: str) -> bool:
+    """Return whether a commit has undone others, and has neither read nor written anything else.
+
+    Ask this before parsing a long history. Every undo has different lines, so the caches of the parsers don't help.
+    """
+    return commit_statement_format.UNDO_RECORD in lines and _ONLY_UNDOS.fullmatch(lines) is not None
 
 
 def of_commit(lines: str) -> UndoRecord | None:

@@ -160,7 +160,9 @@ class Requests:
 
     def add_own(self, commits: Collection[int], choice: Choice) -> None:
         """Add the request of the running undo."""
-        self.standing = self._standing(self.uncommitted, dict.fromkeys(commits, Request(self.own, choice)))
+        own = dict.fromkeys(commits, Request(self.own, choice))
+        withdraws = not self.undos.keys().isdisjoint(own)
+        self.standing = self._standing(self.uncommitted, own) if withdraws else self.standing_at(self.uncommitted) | own
 
     @contextmanager
     def ignoring(self, commits: Collection[int]) -> Iterator[None]:
@@ -219,7 +221,10 @@ class Requests:
         return requested - {revision for revision, storages in pending if SYSTEM_NAMESPACE in storages}
 
     def _find_left(self) -> None:
-        for undo in sorted(self.undos):
+        first = min(
+            [undo for undo, record in self.undos.items() if record.skipped or record.untouched], default=self.own
+        )
+        for undo in sorted([undo for undo in self.undos if undo >= first]):
             record = self.undos[undo]
             # a withdrawal merges the commits of today's undos again, and records the result itself
             if not record.is_repeatable and undo in self.standing:
@@ -248,10 +253,10 @@ class Requests:
     async def _find_restored(self, storage: str, restore: int, since: int) -> None:
         """Find the commits whose rows a RESTORE has taken back to a time between them and their undos."""
         undos = {one: request.undo for one, request in self.standing.items() if one <= since < request.undo <= restore}
-        restored = await self._changed_keys(storage, restore) if undos else set()
+        restored = await self.changed_keys(storage, restore) if undos else set()
         async for page in self._snapshot.commits(storage, min(undos, default=since + 1) - 1, since):
             for revision in undos.keys() & {commit.revision for commit in page}:
-                keys = await self._changed_keys(storage, revision)
+                keys = await self.changed_keys(storage, revision)
                 if not keys.isdisjoint(restored):
                     self._revive(undos[revision], [revision], storage, is_whole=keys <= restored)
 
@@ -262,7 +267,8 @@ class Requests:
                 if is_whole:
                     self.untouched.add(revision)
 
-    async def _changed_keys(self, storage: str, revision: int) -> set[str]:
+    async def changed_keys(self, storage: str, revision: int) -> set[str]:
+        """Return the keys that one commit has changed in a storage."""
         keys: set[str] = set()
         async for page in self._snapshot.changes(storage, revision - 1, revision):
             await self._work.turn()

@@ -5,6 +5,7 @@ from contextlib import closing
 
 import pytest
 from kvql_server.engines.hashtable import history
+from kvql_server.sql.history import recorded, recorded_reads
 from kvql_server.statements.undoing.side_effects import readers, table_history, unchecked
 
 from kvql.errors import Reason
@@ -121,3 +122,15 @@ def test_a_write_to_other_keys_is_not_certainly_affected(store, mistake, later, 
     notices = store.first.result(store.release([f"!{mistake}", later]) + " ON CONFLICT MERGE").notices
     [message] = [notice.message for notice in notices if "1 later commit has" in notice.message]
     assert ("less certain" not in message) == is_certain
+
+
+@pytest.mark.parametrize("script", ["{}", "BEGIN; {}; COMMIT", "{} WHERE user = 'admin'"])
+def test_the_statements_of_unrelated_undos_are_not_parsed(store, script):
+    undo = store.happen("UPDATE t SET price = 0 WHERE id = 1")
+    for number in range(2, 42):
+        store(script.format(store.happen(f"UPDATE t SET price = 0 WHERE id = {number}")))
+    parsers = [recorded.statements_of, recorded_reads.of_commit, recorded_reads.of_client]
+    for parser in parsers:
+        parser.cache_clear()
+    assert store.first.result(undo).row_count == 1
+    assert all(parser.cache_info().misses < 10 for parser in parsers)

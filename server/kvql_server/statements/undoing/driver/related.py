@@ -13,7 +13,7 @@ Tables are *related* if a foreign key connects them, or if the commits of one un
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from kvql_server.engines.base import Compacted
 from kvql_server.sql.history.undo_records import UndoRecord
@@ -21,16 +21,12 @@ from kvql_server.statements.show_history.undone import Requests
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.driver.rights import Need
 
-_KEY_BYTES: Final = 100
-
 
 class Earlier(NamedTuple):
     revisited: set[int]
     """The commits of the undos that the statement withdraws."""
     left: set[int]
     """The requested commits on related tables that aren't completely undone."""
-    complete: set[int]
-    """The other requested commits on related tables."""
     unsettled: set[int]
     """The revisited commits that are still requested, and that an undo had to skip before. They may be left again."""
 
@@ -47,45 +43,57 @@ def storages_of(parts: Iterable[Commits], needs: Iterable[Need]) -> set[str]:
 
 
 async def find(commits: Commits, own: set[int], storages: set[str]) -> Earlier:
+    """Return what an undo of the commits ``own``, which involve these storages, must merge besides them."""
     requests = commits.requests
-    earlier = Earlier(set(), set(), set(), set())
-    if not any(undo not in own for undo in requests.undos):
-        return earlier
-    now = commits.catalogs.now.named
-    links = {frozenset(record.storages) for record in requests.undos.values()}
-    for table in now.values():
-        links.update(
-            [
-                frozenset([table.storage, now[key.parent].storage])
-                for key in table.record.foreign_keys
-                if key.parent in now
-            ]
-        )
-    related = set(storages)
-    while linked := {link for link in links if not related.isdisjoint(link)}:
-        await commits.call.work.turn()
-        related.update(*linked)
-        links -= linked
-    undos = {undo for undo, one in requests.undos.items() if not one.is_repeatable or one.storages & related} - own
-    for revision, request in requests.standing.items():
-        if request.undo not in undos or revision in requests.undos or revision in requests.revived:
-            continue
-        left = requests.left.get(revision, set())
-        if left and (requests.undos[request.undo].is_repeatable or left & related):
-            earlier.left.add(revision)
-        elif requests.undos[request.undo].is_repeatable:
-            earlier.complete.add(revision)
+    withdrawn = own & requests.undos.keys()
+    if not (withdrawn or requests.left):
+        return Earlier(set(), set(), set())
+    related, undos = await _related(commits, own, storages)
+    left = set()
+    for revision in _requested_by(undos, requests) & requests.left.keys():
+        if requests.undos[requests.standing[revision].undo].is_repeatable or requests.left[revision] & related:
+            left.add(revision)
+    revisited: set[int] = set()
     before, after, _ = commits.catalogs
-    for undo in own & requests.undos.keys() if undos else ():
+    for undo in withdrawn if undos else ():
         reached = requests.reached_by(undo)
         originals = reached - requests.undos.keys() - own
         # A constraint or a USING must go back together with its rows, but revisited commits are merged in a later part.
         has_definitions = undo in commits.definers and before.live != after.live
         if not (has_definitions and (undos <= reached or await _is_full_redo(commits, undo, originals))):
-            earlier.revisited.update(originals)
+            revisited |= originals
     skipped = {one for undo in undos for revisions in requests.undos[undo].skipped.values() for one in revisions}
-    earlier.unsettled.update(skipped & earlier.revisited & requests.standing.keys())
-    return earlier
+    return Earlier(revisited, left, skipped & revisited & requests.standing.keys())
+
+
+async def complete(commits: Commits, own: set[int], storages: set[str]) -> set[int]:
+    """Return the commits on related tables that earlier requests have undone completely."""
+    requests = commits.requests
+    _, undos = await _related(commits, own, storages)
+    repeatable = {undo for undo in undos if requests.undos[undo].is_repeatable}
+    return _requested_by(repeatable, requests) - requests.left.keys()
+
+
+async def _related(commits: Commits, own: set[int], storages: set[str]) -> tuple[set[str], set[int]]:
+    """Return the storages that are related to these, and the other undos that may have involved one of them."""
+    undos = commits.requests.undos
+    now = commits.catalogs.now.named
+    links = {frozenset(record.storages) for record in undos.values()}
+    for table in now.values():
+        parents = [now[key.parent].storage for key in table.record.foreign_keys if key.parent in now]
+        links.add(frozenset([table.storage, *parents]))
+    related = set(storages)
+    while linked := {link for link in links if not related.isdisjoint(link)}:
+        await commits.call.work.turn()
+        related.update(*linked)
+        links -= linked
+    return related, {undo for undo, one in undos.items() if not one.is_repeatable or one.storages & related} - own
+
+
+def _requested_by(undos: set[int], requests: Requests) -> set[int]:
+    """Return the commits that these undos can merge again. No undo retries what a RESTORE has brought back."""
+    requested = {revision for revision, request in requests.standing.items() if request.undo in undos}
+    return requested - requests.undos.keys() - requests.revived.keys()
 
 
 async def _is_full_redo(commits: Commits, undo: int, originals: set[int]) -> bool:
@@ -97,23 +105,13 @@ async def _is_full_redo(commits: Commits, undo: int, originals: set[int]) -> boo
         return False
     try:
         for storage in commits.requests.undos[undo].storages:
-            redone = await _changed_keys(commits, storage, undo)
+            redone = await commits.requests.changed_keys(storage, undo)
             for revision in originals:
-                if not await _changed_keys(commits, storage, revision) <= redone:
+                if not await commits.requests.changed_keys(storage, revision) <= redone:
                     return False
     except Compacted:
         return False
     return True
-
-
-async def _changed_keys(commits: Commits, storage: str, revision: int) -> set[str]:
-    keys: set[str] = set()
-    await commits.call.work.turn()
-    async for page in commits.transaction.snapshot.changes(storage, revision - 1, revision):
-        await commits.call.work.turn()
-        commits.call.work.take(_KEY_BYTES * len(page))
-        keys.update([change.key for change in page])
-    return keys
 
 
 def is_known(requests: Requests, record: UndoRecord) -> bool:

@@ -224,8 +224,6 @@ class Undo:
         """Run the merge, with as few commits of earlier requests as give the result of a single undo."""
         commits = own.newest.commits
         earlier = await related.find(commits, own.chosen, storages)
-        if not (earlier.revisited or earlier.left or earlier.complete):
-            return own, await self._run_parts(own)
         merged = await self._with_earlier(own, earlier.revisited, is_needed=True) or own
         if earlier.left or earlier.unsettled:
             if not commits.skips:  # only the conflicts of the statement's own commits can fail it
@@ -238,10 +236,11 @@ class Undo:
             merged = retrying or merged
             await self._hold_back(earlier.left - merged.chosen)
         report = await self._run_parts(merged)
-        if commits.skips and (report.skipped.count or report.has_skipped_rows) and earlier.complete - merged.chosen:
+        has_skipped = commits.skips and (report.skipped.count or report.has_skipped_rows)
+        if has_skipped and (others := await related.complete(commits, own.chosen, storages) - merged.chosen):
             # in a single undo, a skipped row might have kept other rows from going back
             await own.newest.take_back(mark, has_older=True)
-            merged = await self._with_earlier(own, merged.chosen | earlier.complete) or merged
+            merged = await self._with_earlier(own, merged.chosen | others) or merged
             report = await self._run_parts(merged)
         return merged, report
 

@@ -30,7 +30,7 @@ from kvql_server.model import commit_statement_format
 from kvql_server.model.write_metadata import Path
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.scope import COLUMNS
-from kvql_server.sql.history import erased, recorded_reads
+from kvql_server.sql.history import erased, recorded_reads, undo_records
 from kvql_server.sql.history.recorded import statements_of, writes_to
 from kvql_server.statements.undoing.catalog.catalogs import Definitions, Relation
 from kvql_server.statements.undoing.driver.commits import Commits
@@ -353,11 +353,13 @@ class _Search:
 
 
 def _has_read(lines: str) -> bool:
+    if undo_records.has_only_undos(lines):
+        return False
     return recorded_reads.of_commit(lines) != () or bool(recorded_reads.of_client(lines))
 
 
 def _restores(lines: str) -> bool:
-    return any(one.restores for one in statements_of(lines))
+    return commit_statement_format.UNDO_RECORD in lines or any(one.restores for one in statements_of(lines))
 
 
 def _assigned(lines: str, table: WrongValues) -> frozenset[Path]:

@@ -17,7 +17,7 @@ from kvql.result import Notice
 from kvql_server.engines.base import Summary
 from kvql_server.model import commit_statement_format
 from kvql_server.request.origin import POSTGRES_SESSION
-from kvql_server.sql.history import recorded_reads
+from kvql_server.sql.history import recorded_reads, undo_records
 from kvql_server.sql.history.recorded import statements_of
 from kvql_server.statements.undoing.catalog.catalogs import Relation
 from kvql_server.statements.undoing.driver.commits import Commits
@@ -82,7 +82,8 @@ class UncheckedCommits:
 
 @lru_cache(maxsize=512)
 def _is_unchecked(lines: str) -> bool:
-    if commit_statement_format.TRANSACTION_LINE in lines or recorded_reads.of_client(lines):
+    is_transaction = commit_statement_format.TRANSACTION_LINE in lines
+    if is_transaction or undo_records.has_only_undos(lines) or recorded_reads.of_client(lines):
         return False
     # a RESTORE takes its values from the history, and an ALTER from the table itself
     writes = statements_of(lines)

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from functools import cached_property
 from itertools import groupby, pairwise
 from typing import Final, NamedTuple, TypeAlias
 
@@ -89,21 +90,21 @@ class Planner:
         self._kept_after = kept_after
         self._altered = altered
         self._is_rewindable: dict[int, bool] = {}
-        self._last_undo: dict[int, int] | None = None
 
-    @property
-    def last_undo(self) -> dict[int, int]:
+    @cached_property
+    def _last_undo(self) -> dict[int, int]:
         """For each commit, the newest undo that has merged it."""
-        if self._last_undo is None:
-            found = self._last_undo = {}
-            for undo, record in sorted(self._requests.undos.items(), reverse=True):
-                newest = found.get(undo, undo)
-                found |= {one: newest for one in record.mentioned if found.get(one, 0) < newest}
-        return self._last_undo
+        found: dict[int, int] = {}
+        for undo in sorted(self._requests.undos, reverse=True):
+            newest = found.get(undo, undo)
+            for revision in self._requests.undos[undo].mentioned:
+                if found.get(revision, 0) < newest:
+                    found[revision] = newest
+        return found
 
     def is_shared(self, steps: Iterable[Step]) -> bool:
         """Return whether an earlier undo has had to do with a row."""
-        return any(step.revision in self.last_undo or step.revision in self._requests.undos for step in steps)
+        return any(step.revision in self._last_undo or step.revision in self._requests.undos for step in steps)
 
     def plan(
         self, steps: list[Step], places: Mapping[int, Place] | None = None, head: Plan | None = None
@@ -223,7 +224,7 @@ class Planner:
         ]
         first = involved[0].revision if involved else 0
         for step in reversed(steps):
-            if step.revision < first <= self.last_undo.get(step.revision, 0):
+            if step.revision < first <= self._last_undo.get(step.revision, 0):
                 first = step.revision
         return first
 
