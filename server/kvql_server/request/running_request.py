@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar, copy_context
 from functools import partial
@@ -238,6 +238,14 @@ class Work:
         for at in range(0, len(rows), size):
             await self.turn()
             yield rows if len(rows) <= size else rows[at : at + size]
+
+    async def each(self, pages: AsyncIterator[Iterable[T]]) -> AsyncIterator[T]:
+        """Yield the items of some pages one by one. Other requests can run between any two items or pages."""
+        async for page in pages:
+            await self.turn()
+            for item in page:
+                yield item
+                await self.turn()
 
     @property
     def is_old(self) -> bool:

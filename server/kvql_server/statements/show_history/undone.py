@@ -221,9 +221,8 @@ class Requests:
         return requested - {revision for revision, storages in pending if SYSTEM_NAMESPACE in storages}
 
     def _find_left(self) -> None:
-        first = min(
-            [undo for undo, record in self.undos.items() if record.skipped or record.untouched], default=self.own
-        )
+        leaving = [undo for undo, record in self.undos.items() if record.skipped or record.untouched]
+        first = min(leaving, default=self.own)
         for undo in sorted([undo for undo in self.undos if undo >= first]):
             record = self.undos[undo]
             # a withdrawal merges the commits of today's undos again, and records the result itself
@@ -270,10 +269,9 @@ class Requests:
     async def changed_keys(self, storage: str, revision: int) -> set[str]:
         """Return the keys that one commit has changed in a storage."""
         keys: set[str] = set()
-        async for page in self._snapshot.changes(storage, revision - 1, revision):
-            await self._work.turn()
-            self._work.take(_KEY_BYTES * len(page))
-            keys.update([change.key for change in page])
+        async for change in self._work.each(self._snapshot.changes(storage, revision - 1, revision)):
+            self._work.take(_KEY_BYTES)
+            keys.add(change.key)
         return keys
 
     def doubts(self, selected: Collection[int] | None = None) -> list[Notice]:

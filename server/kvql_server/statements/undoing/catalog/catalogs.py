@@ -18,8 +18,9 @@ from kvql_server.catalog.records import (
     Sequence,
     decode_entry,
 )
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page, Pause
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page
 from kvql_server.model.permitted_key_ranges import prefix_end
+from kvql_server.request.running_request import Work
 from kvql_server.transaction import Transaction
 
 T = TypeVar("T")
@@ -72,15 +73,13 @@ class Definitions:
         return self.live.get(id) or self.dropped.get(id)
 
 
-async def read(scan: Scan, now: int, turn: Pause) -> Definitions:
+async def read(scan: Scan, now: int, work: Work) -> Definitions:
     """Read the definitions with the ``scan`` of a snapshot or a transaction."""
 
     async def records(prefix: str) -> AsyncIterator[tuple[str, Entry]]:
-        async for page in scan(SYSTEM_NAMESPACE, prefix, prefix_end(prefix)):
-            for key, entry in page:
-                await turn()
-                if not is_temporary(key.removeprefix(prefix)):
-                    yield key.removeprefix(prefix), entry
+        async for key, entry in work.each(scan(SYSTEM_NAMESPACE, prefix, prefix_end(prefix))):
+            if not is_temporary(key.removeprefix(prefix)):
+                yield key.removeprefix(prefix), entry
 
     found = Definitions()
     async for name, entry in records(NAMESPACE):
@@ -101,12 +100,11 @@ async def read(scan: Scan, now: int, turn: Pause) -> Definitions:
     return found
 
 
-async def may_have_changed(scan: Scan, before: int, last: int, turn: Pause) -> bool:
+async def may_have_changed(scan: Scan, before: int, last: int, work: Work) -> bool:
     """Return whether a definition that may have existed at the revision ``last`` was written after ``before``."""
     for prefix in (NAMESPACE, DROPPED, SEQUENCES):
-        async for page in scan(SYSTEM_NAMESPACE, prefix, prefix_end(prefix)):
-            await turn()
-            if any(entry.revision > before and not _is_newer(prefix, entry, last) for entry in page.entries):
+        async for _, entry in work.each(scan(SYSTEM_NAMESPACE, prefix, prefix_end(prefix))):
+            if entry.revision > before and not _is_newer(prefix, entry, last):
                 return True
     return False
 

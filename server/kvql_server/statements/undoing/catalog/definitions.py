@@ -81,7 +81,7 @@ class Target:
         """The merged record of each view, still with earlier names for its tables, and whether its query goes back."""
 
     async def merge(self, changed: list[Id]) -> None:
-        now, turn = self._catalogs.now, self._commits.call.work.turn
+        now, turn = self._catalogs.now, self._commits.work.turn
         self._sources = dict.fromkeys(now.live, Sides(now, now, now))
         for id in changed:
             if id not in self._report.withdrawn:
@@ -181,7 +181,7 @@ class Target:
         recreated: set[str] = set()
         trails = Trails(self._commits, SYSTEM_NAMESPACE, self._commits.last)
         for step in await trails.of(NAMESPACE + sides.now.name):
-            await self._commits.call.work.turn()
+            await self._commits.work.turn()
             if step.before is None or step.after is None or trails.is_chosen(step.revision):
                 continue
             old, new = [_index_names(decode_entry(entry, Namespace)) for entry in (step.before, step.after)]

@@ -134,7 +134,7 @@ class SchemaUndo:
             transaction.delete(SYSTEM_NAMESPACE, TYPE + self._types.now[oid].name)
         for record in filter(None, records.values()):
             await self._put_enum(record)
-        now = await catalogs.read(transaction.look, transaction.store_time, self._changes.call.work.turn)
+        now = await catalogs.read(transaction.look, transaction.store_time, self._commits.work)
         self._show_target(now)
 
     def _merge_schema(self, name: str, report: Report) -> None:

@@ -155,14 +155,12 @@ class Validation:
         names = [field.name for field in record.fields if field.not_null and field.number not in required]
         if not names:
             return
-        async for whole in self._transaction.scan(self._name):
-            async for page in self._schema.call.work.pieces(list(whole)):
-                for key, entry in page:
-                    row = cells.of_row(entry.value)
-                    for name in [name for name in names if name not in row]:
-                        reason = f"it has no value for column {name}, which was NOT NULL"
-                        conflict = Conflict(self._name, reason, key, cells.row_title(record, row))
-                        self._report.withdraw(self._part(f"NOT NULL of column {name}"), conflict)
+        async for key, entry in self._commits.work.each(self._transaction.scan(self._name)):
+            row = cells.of_row(entry.value)
+            for name in [name for name in names if name not in row]:
+                reason = f"it has no value for column {name}, which was NOT NULL"
+                conflict = Conflict(self._name, reason, key, cells.row_title(record, row))
+                self._report.withdraw(self._part(f"NOT NULL of column {name}"), conflict)
 
     async def _check_views(self, record: Namespace) -> None:
         """Check that this view, and those that stay on top of this namespace, still give their columns."""

@@ -39,12 +39,9 @@ async def refusal(commits: Commits, report: Report) -> Error:
     unexplained = [conflict for conflict in tally.first if not any(conflict.revisions)]
     revisions = tally.revisions | await _later_definitions(commits, unexplained)
     message = _message(commits.title, tally, revisions)
-    if report.is_stuck:
-        return errors.error(errors.NOT_READY, message, hint="undo the later commits first").about(
-            reason=Reason.UNDO_CONFLICT
-        )
-    remedy = beside(commits, report) or await _fitting(commits, report)
-    return errors.error(errors.NOT_READY, message, hint=remedy).about(reason=Reason.UNDO_CONFLICT, suggestion=remedy)
+    remedy = None if report.is_stuck else beside(commits, report) or await _fitting(commits, report)
+    error = errors.error(errors.NOT_READY, message, hint=remedy or "undo the later commits first")
+    return error.about(reason=Reason.UNDO_CONFLICT, suggestion=remedy)
 
 
 def _message(title: str, tally: Tally, revisions: set[int]) -> str:
@@ -67,9 +64,8 @@ async def _later_definitions(commits: Commits, conflicts: Iterable[Conflict]) ->
     found = set()
     for name in {conflict.namespace for conflict in conflicts}:
         for key in (NAMESPACE + name, TYPE + name):
-            async for page in commits.transaction.snapshot.history(SYSTEM_NAMESPACE, key, key + "\0", commits.last):
-                await commits.call.work.turn()
-                found.update([entry.revision for entry in page.entries if entry.revision > commits.last])
+            states = commits.transaction.snapshot.history(SYSTEM_NAMESPACE, key, key + "\0", commits.last)
+            found |= {state.revision async for _, state in commits.work.each(states) if state.revision > commits.last}
     return found.difference(commits.chosen or ())
 
 
@@ -160,17 +156,13 @@ async def _added(commits: Commits, table: Relation, column: str, span: tuple[int
         return cells.of_document(entry.value).get(column) if cells.is_document(entry.value) else entry.value
 
     amounts: list[Decimal | None] = []
-    async for page in commits.transaction.snapshot.changes(table.storage, *span):
-        await commits.call.work.turn()
-        amounts += [counters.added(cell(one.previous), cell(one.entry)) for one in page if one.previous and one.entry]
+    async for change in commits.changes_between(table.storage, *span):
+        if change.previous and change.entry:
+            amounts.append(counters.added(cell(change.previous), cell(change.entry)))
         if len(amounts) > _COMPARED_MAX:
             return None
     return sum([one for one in amounts if one and one.adjusted() < 20], Decimal(0))
 
 
 async def _growth(commits: Commits, storage: str, span: tuple[int, int]) -> int:
-    total = 0
-    async for page in commits.transaction.snapshot.commits(storage, *span):
-        await commits.call.work.turn()
-        total += sum([one.inserted - one.deleted for one in page])
-    return total
+    return sum([one.inserted - one.deleted async for one in commits.summaries(storage, *span)])

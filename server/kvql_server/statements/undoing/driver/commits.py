@@ -16,7 +16,7 @@ from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Subject, is_of_catalog, rights_on
 from kvql_server.catalog.records import NAMESPACE, first_name
-from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Change, Removed, Snapshot, members_storage
+from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Change, Removed, Snapshot, Summary, members_storage
 from kvql_server.engines.definitions import ERASED_KEY
 from kvql_server.model import commit_statement_format
 from kvql_server.request.context import Call
@@ -55,6 +55,7 @@ class Commits:
     ) -> None:
         self.transaction = transaction
         self.call = call
+        self.work = call.work
         self.user = user
         if command.whole_history:
             whole = Part(1, transaction.revision)
@@ -121,9 +122,9 @@ class Commits:
     async def read_catalogs(self) -> None:
         """Read the definitions before and after the commits. Raise 22023 for revisions that do not exist."""
         self.check_numbers()
-        transaction, turn = self.transaction, self.call.work.turn
+        transaction = self.transaction
         self._defined_from, _ = await self.call.engine.find_oldest(SYSTEM_NAMESPACE)
-        now = await catalogs.read(transaction.look, transaction.store_time, turn)
+        now = await catalogs.read(transaction.look, transaction.store_time, self.work)
         after = await self.catalog_at(self.last)
         changed = transaction.snapshot.changed(SYSTEM_NAMESPACE)
         is_unchanged = changed is not None and changed <= self.before
@@ -136,13 +137,13 @@ class Commits:
         await self.read_catalogs()
         transaction = self.transaction
         now = self.catalogs.now
-        self.call.work.take(self.last - self.before)
+        self.work.take(self.last - self.before)
         self._found = bytearray(self.last - self.before)
         defines = await self._search(SYSTEM_NAMESPACE)
         relations = [*now.live.values(), *now.dropped.values()]
         existed = {one.storage: one for one in relations if one.record.view is None and one.record.since < self.last}
         self.written = [one.id for storage, one in existed.items() if await self._search(storage)]
-        for storage in [storage for storage, one in existed.items() if one.record.has_collections]:
+        for storage in [storage for storage, one in existed.items() if one.record.has_collections and not self.chosen]:
             await self._note_expiries(members_storage(storage))
         if self.lacks_definitions:
             await self._check_same_definitions()
@@ -162,10 +163,8 @@ class Commits:
             if after.named[name].record.fields:  # the undo drops a new table in any case
                 continue
             key = NAMESPACE + name
-            async for page in self.transaction.snapshot.history(SYSTEM_NAMESPACE, key, key + "\0"):
-                await self.call.work.turn()
-                removals = [one.revision for one in page.entries if isinstance(one, Removed)]
-                if any(revision <= self.before and revision in self.chosen for revision in removals):
+            async for _, state in self.work.each(self.transaction.snapshot.history(SYSTEM_NAMESPACE, key, key + "\0")):
+                if isinstance(state, Removed) and state.revision <= self.before and state.revision in self.chosen:
                     self.needed_names.add(name)
 
     async def _leave_out_lost(self, existed: dict[str, Relation], *, defines: bool) -> None:
@@ -182,9 +181,8 @@ class Commits:
                 reasons.append("a namespace was removed permanently")
                 movers |= self._movers(storage, {first_name(storage)}, has_gaps=may_have_gaps)
         # the copy of a purged table's rows is its only trace if a commit of its own has deleted them
-        for name in sorted(
-            self.traces.sources(max(gaps, default=self.last + 1)) if may_have_gaps and not reasons else ()
-        ):
+        sources = self.traces.sources(max(gaps, default=self.last + 1)) if may_have_gaps and not reasons else set()
+        for name in sorted(sources):
             if not (self._is_known(name) or await self._was_view(name)):
                 reasons.append("a namespace was removed permanently")
                 movers |= self.traces.readers({name})
@@ -236,8 +234,7 @@ class Commits:
             return True  # this is the last commit whose history has ended
         if min(self.traces.readers(names), default=self.last) < max(gaps):
             return True  # its rows were copied, and then perhaps deleted
-        snapshot = self.transaction.snapshot
-        return await lost.has_written(snapshot, relation.storage, self.before, gaps, self.call.work.turn)
+        return await lost.has_written(self.transaction.snapshot, relation.storage, self.before, gaps, self.work.turn)
 
     def _movers(self, storage: str, names: set[str], *, has_gaps: bool) -> set[int]:
         """Return the commits that may have inserted rows which have left a lost table."""
@@ -245,17 +242,12 @@ class Commits:
         return removers | self.traces.readers(names) if removers or has_gaps else set()
 
     async def _keep_inserted(self, revisions: set[int]) -> None:
-        work = self.call.work
-        for storage, _ in self.written if revisions else ():
-            keys = set()
+        for storage, _ in self.written:
             for revision in sorted(revisions):
-                async for page in self.transaction.snapshot.changes(storage, revision - 1, revision):
-                    await work.turn()
-                    inserted = [one.key for one in page if one.entry is not None and one.entry.version == 1]
-                    work.take(sum([_KEY_BYTES + len(key) for key in inserted]))
-                    keys.update(inserted)
-            if keys:
-                self.staying[storage] = keys
+                async for change in self.changes_between(storage, revision - 1, revision):
+                    if change.entry is not None and change.entry.version == 1:
+                        self.work.take(_KEY_BYTES + len(change.key))
+                        self.staying.setdefault(storage, set()).add(change.key)
         if count := sum(map(len, self.staying.values())):
             message = f"kept {counted(count, 'inserted row')}, which may have been moved out of a skipped table"
             self.lost_changes.append(
@@ -276,14 +268,14 @@ class Commits:
 
     async def catalog_at(self, revision: int) -> Definitions:
         with self.snapshot(max(revision, self._defined_from)) as snapshot:
-            return await catalogs.read(snapshot.scan, 0, self.call.work.turn)
+            return await catalogs.read(snapshot.scan, 0, self.work)
 
     async def _check_same_definitions(self) -> None:
         """Raise 72000 unless the oldest known definitions can stand for those before the commits."""
         if self._has_lost_definitions or not self.written:
             raise self.missing("the history of the store does not go back that far")
         with self.snapshot(self._defined_from) as snapshot:
-            if await catalogs.may_have_changed(snapshot.scan, self.before, self.last, self.call.work.turn):
+            if await catalogs.may_have_changed(snapshot.scan, self.before, self.last, self.work):
                 reason = "an older KVQL release changed the schema at or after that point without recording the change"
                 hint = f"for each table, run: RESTORE FROM name AS OF REVISION {self.before}"
                 raise self.missing(reason, f"{hint}; this also undoes its later changes")
@@ -291,41 +283,36 @@ class Commits:
     async def _search(self, storage: str) -> bool:
         """Note the commits in the history of a storage. Return whether any of them is more than an expiry."""
         is_written = False
-        await self.call.work.turn()
-        async for page in self.transaction.snapshot.commits(storage, self.before, self.last):
-            await self.call.work.turn()
-            for commit in page:
-                if self.chosen is not None and commit.revision not in self.chosen:
-                    continue
-                self._found[commit.revision - self.before - 1] = 2 if commit.expired else 1
-                self.began_at = min(self.began_at, commit.meta.time)
-                if not commit.expired:
-                    is_written = True
-                    self.updated[storage] += commit.updated
-                    self._erased += commit.erased
-                    if commit.erased:
-                        await erased_versions.check_undo(self.transaction, self.call, storage, commit.revision)
-                    if commit_statement_format.UNDO_RECORD in commit.meta.statements:
-                        self.has_undo |= (
-                            storage != SYSTEM_NAMESPACE or self.user.is_admin or self.user.name == commit.meta.user
-                        )
-                    if storage == SYSTEM_NAMESPACE:
-                        self.definers[commit.revision] = commit.meta.statements
-                    else:
-                        self.sizes[storage][commit.revision] = commit.inserted + commit.updated + commit.deleted
-                    self.traces.add(commit.revision, commit.meta.statements)
-                    if commit.meta.statements and commit.revision <= self._defined_from:
-                        self._has_lost_definitions = True
-                    self._storages.update([storage], commit_statement_format.storages_in(commit.meta.statements))
+        await self.work.turn()
+        async for commit in self.summaries(storage, self.before, self.last):
+            if not self.visits(commit.revision):
+                continue
+            self._found[commit.revision - self.before - 1] = 2 if commit.expired else 1
+            self.began_at = min(self.began_at, commit.meta.time)
+            if commit.expired:
+                continue
+            is_written = True
+            lines = commit.meta.statements
+            self.updated[storage] += commit.updated
+            self._erased += commit.erased
+            if commit.erased:
+                await erased_versions.check_undo(self.transaction, self.call, storage, commit.revision)
+            if commit_statement_format.UNDO_RECORD in lines:
+                self.has_undo |= storage != SYSTEM_NAMESPACE or self.user.is_admin or self.user.name == commit.meta.user
+            if storage == SYSTEM_NAMESPACE:
+                self.definers[commit.revision] = lines
+            else:
+                self.sizes[storage][commit.revision] = commit.inserted + commit.updated + commit.deleted
+            self.traces.add(commit.revision, lines)
+            self._has_lost_definitions |= bool(lines) and commit.revision <= self._defined_from
+            self._storages.update([storage], commit_statement_format.storages_in(lines))
         return is_written
 
     async def _note_expiries(self, members: str) -> None:
         """Note the commits that have removed expired members. Only these write no head."""
-        async for page in self.transaction.snapshot.commits(members, self.before, self.last):
-            await self.call.work.turn()
-            for commit in page if self.chosen is None else ():
-                at = commit.revision - self.before - 1
-                self._found[at] = self._found[at] or 2
+        async for commit in self.summaries(members, self.before, self.last):
+            at = commit.revision - self.before - 1
+            self._found[at] = self._found[at] or 2
 
     def has_written(self, storage: str) -> bool:
         return storage in self._storages
@@ -345,8 +332,8 @@ class Commits:
     async def skip_erasure(self) -> None:
         """Handle commits with nothing to undo. Raise 72000 unless they are just the line of an erased table."""
         if self.user.is_admin and self.last == self.before + 1:
-            async for page in self.transaction.snapshot.changes(SYSTEM_NAMESPACE, self.before, self.last):
-                if any(change.key == ERASED_KEY for change in page):
+            async for change in self.changes_between(SYSTEM_NAMESPACE, self.before, self.last):
+                if change.key == ERASED_KEY:
                     self.notices.append(Notice(f"skipped {self.title}: an erased table can't be restored"))
                     return
         raise self.unknown()
@@ -434,15 +421,34 @@ class Commits:
         is_own = any(standing.get(revision) == self.request for revision in self.sizes.get(id[0], ()))
         return not is_own and any(id[0] in record.dropped for record in self.requests.undos.values())
 
+    @property
+    def selected(self) -> Collection[int]:
+        """The revisions of all parts of the statement."""
+        return self.chosen or range(self.before + 1, self.last + 1)
+
+    @property
+    def span(self) -> range:
+        """The revisions from the oldest commit of any part to the newest."""
+        return range(min(self.chosen), max(self.chosen) + 1) if self.chosen else range(self.before + 1, self.last + 1)
+
     def snapshot(self, revision: int) -> AbstractContextManager[Snapshot]:
-        return closing(self.call.engine.snapshot(revision, pause=self.call.work.turn))
+        return closing(self.call.engine.snapshot(revision, pause=self.work.turn))
+
+    def summaries(self, storage: str, after: int, until: int | None = None) -> AsyncIterator[Summary]:
+        """Yield the commits to a storage, the newest one first. By default, these are all that follow ``after``."""
+        snapshot = self.transaction.snapshot
+        return self.work.each(snapshot.commits(storage, after, snapshot.revision if until is None else until))
+
+    def changes_between(self, storage: str, after: int, until: int) -> AsyncIterator[Change]:
+        """Yield the net changes between any two revisions, in the order of their keys."""
+        return self.work.each(self.transaction.snapshot.changes(storage, after, until))
 
     async def changes(self, storage: str) -> AsyncIterator[list[Change]]:
         """Yield the net changes of the commits in the order of their keys, and take a turn before each page.
         A mixed part has ``Trails.episodes`` instead."""
         async for page in self.transaction.snapshot.changes(storage, self.before, self.last):
-            await self.call.work.turn()
+            await self.work.turn()
             if storage in self.staying:
                 page = [change for change in page if change.key not in self.staying[storage]]
-            async for piece in self.call.work.pieces(page, PIECE_ROWS if self.call.work.yields else len(page) or 1):
+            async for piece in self.work.pieces(page, PIECE_ROWS if self.work.yields else len(page) or 1):
                 yield piece

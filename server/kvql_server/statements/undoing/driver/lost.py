@@ -25,22 +25,14 @@ class Traces:
         """Return the different statements of the commits, each after the first revision that has them."""
         return sorted([(min(revisions), statements) for statements, revisions in self._revisions.items()])
 
-    def readers(self, names: Collection[str]) -> set[int]:
+    def readers(self, names: set[str]) -> set[int]:
         """Return the commits with a statement that names a table beside another one, as a copy of its rows does."""
-        return {
-            revision
-            for statements, revisions in self._revisions.items()
-            if any(
-                len(line.names) > 1 and _has_name(line, names) for line in commit_statement_format.parsed(statements)
-            )
-            for revision in revisions
-        }
+        return set[int]().union(*[revisions for lines, revisions in self._revisions.items() if names & _sources(lines)])
 
     def sources(self, before: int) -> set[str]:
         """Return the names in the statements with several tables, of the commits before a revision."""
-        texts = [statements for statements, revisions in self._revisions.items() if min(revisions) < before]
-        lines = [line for statements in texts for line in commit_statement_format.parsed(statements)]
-        return {name for line in lines if len(line.names) > 1 for name in line.names}
+        texts = [statements for first, statements in self.statements() if first < before]
+        return set[str]().union(*map(_sources, texts))
 
     def removers(self, storage: str, names: Collection[str]) -> set[int]:
         """Return the commits that have written a table, unless their statements show that they removed no row of it."""
@@ -53,8 +45,8 @@ class Traces:
         return found
 
 
-def _has_name(line: commit_statement_format.Line, names: Collection[str]) -> bool:
-    return any(name in names for name in line.names)
+def _sources(lines: str) -> set[str]:
+    return {name for line in commit_statement_format.parsed(lines) if len(line.names) > 1 for name in line.names}
 
 
 async def has_written(snapshot: Snapshot, storage: str, after: int, gaps: Collection[int], turn: Pause) -> bool:

@@ -35,9 +35,9 @@ async def find(commits: Commits, statements: Iterable[tuple[int, str]]) -> list[
 
 async def _with_remaining_commits(commits: Commits, sight: Sight, call_ids: Collection[str], since: int) -> set[str]:
     """Return the calls that have a commit which is neither chosen nor already requested."""
-    chosen = range(commits.before + 1, commits.last + 1) if commits.chosen is None else commits.chosen
-    first = min(chosen)
-    last = max(chosen)
+    chosen = commits.selected
+    first = commits.span[0]
+    last = commits.span[-1]
     has_gaps = len(chosen) <= last - first
     partial: set[str] = set()
     undone: Collection[int] = ()
@@ -54,7 +54,7 @@ async def _with_remaining_commits(commits: Commits, sight: Sight, call_ids: Coll
                 # the statement has already looked for undos from the first chosen commit on
                 may_be_undone = bool(commits.requests.undos) or revision < first - 1
                 if may_be_undone and revision <= replayed_after:
-                    requests = Requests(sight.snapshot, commits.call.work)
+                    requests = Requests(sight.snapshot, commits.work)
                     await requests.read(sight.tables.keys(), (), after, open_lines=commits.open_lines)
                     undone = requests.standing.keys()
                     replayed_after = after

@@ -29,7 +29,7 @@ class PartUndo:
     """Call ``prepare``, and then ``run`` before the transaction writes anything else."""
 
     _schemas: SchemaUndo
-    _copies: moves.Copies
+    copies: moves.Copies
 
     def __init__(self, schema: Schema, commits: Commits) -> None:
         self._schema = schema
@@ -50,9 +50,8 @@ class PartUndo:
         self._schemas = SchemaUndo(self._schema, commits)
         self._schemas.check_rights()
         self._changed = definitions.changed_by(commits)
-        self._defines = bool(self._changed) or any(
-            map(sequences.is_changed, sequences.matched(commits.catalogs).values())
-        )
+        has_sequences = any(map(sequences.is_changed, sequences.matched(commits.catalogs).values()))
+        self._defines = bool(self._changed) or has_sequences
         if not (self._defines or commits.written or self._schemas.has_changes or commits.has_undo or commits.chosen):
             await commits.skip_erasure()
         return await rights.check(commits, self._changed)
@@ -81,10 +80,6 @@ class PartUndo:
                     return report
         finally:
             transaction.writes.forget()
-
-    async def lost(self) -> list[moves.Item]:
-        """Return the data that ``run`` has not brought back."""
-        return await self._copies.lost()
 
     async def take_back(self, mark: Mark, *, has_older: bool = False) -> None:
         """Take back the writes since a mark. With ``has_older``, those of older parts are among them."""
@@ -136,7 +131,7 @@ class PartUndo:
         await renames.run(tables)
         report.followed = {storage for storage, undo in renames.tables.items() if undo.renamed}
         tables += [undo for undo in renames.tables.values() if undo not in tables]
-        self._copies = moves.Copies(commits, report, tables, target.relations)
+        self.copies = moves.Copies(commits, report, tables, target.relations)
         await self._undo_rows(report, tables)
         validations = {id: Validation(schema, commits, report, id, name) for id, name in names.items()}
         for validation in validations.values():
@@ -148,9 +143,9 @@ class PartUndo:
         for id in installed:
             await validations[id].check(target.undone_rules.get(id, set()))
         report.settle()
-        if self._copies.removes:
-            skipped = [*lost, *await self._copies.lost()] if report.skips else []
-            await self._copies.keep([*skipped, *await self._copies.removed_by_others()])
+        if self.copies.removes:
+            skipped = [*lost, *await self.copies.lost()] if report.skips else []
+            await self.copies.keep([*skipped, *await self.copies.removed_by_others()])
             report.settle()
         for undo in tables:
             await Dependencies(commits, report, undos, undo, of_rewound=True).check()
@@ -196,13 +191,8 @@ class PartUndo:
         """Report the tables whose rows the commits have changed, and that others have dropped."""
         commits = self.commits
         _, after, now = commits.catalogs
-        for id in commits.written:
-            if (
-                (commits.is_mixed or id in after.live)
-                and id in now.dropped
-                and id not in report.withdrawn
-                and not commits.dropped_by_undo(id)
-            ):
+        for id in [id for id in commits.written if commits.is_mixed or id in after.live]:
+            if id in now.dropped and id not in report.withdrawn and not commits.dropped_by_undo(id):
                 report.skip(Conflict(now.dropped[id].name, "it was dropped later"))
 
     async def _undo_rows(self, report: Report, tables: Sequence[PairUndo]) -> None:

@@ -84,7 +84,7 @@ async def _related(commits: Commits, own: set[int], storages: set[str]) -> tuple
         links.add(frozenset([table.storage, *parents]))
     related = set(storages)
     while linked := {link for link in links if not related.isdisjoint(link)}:
-        await commits.call.work.turn()
+        await commits.work.turn()
         related.update(*linked)
         links -= linked
     return related, {undo for undo, one in undos.items() if not one.is_repeatable or one.storages & related} - own

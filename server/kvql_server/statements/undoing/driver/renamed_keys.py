@@ -32,15 +32,12 @@ async def find(commits: Commits, named: NamedKeys) -> RenamedKeys:
 
 async def _other_ends(commits: Commits, storage: str, revision: int, keys: set[str]) -> set[str]:
     """Return the keys to or from which a commit has moved these keys, unless another pair has used them too."""
-    snapshot = commits.transaction.snapshot
-    work = commits.call.work
     ends: set[str] = set()
-    async for move in row_facts.moves(snapshot, storage, revision - 1, revision, work):
+    async for move in row_facts.moves(commits.transaction.snapshot, storage, revision - 1, revision, commits.work):
         if move.old_key in keys or move.new_key in keys:
-            work.take(_KEY_BYTES)
+            commits.work.take(_KEY_BYTES)
             ends |= {move.old_key, move.new_key} - keys
     if ends:
-        async for page in snapshot.changes(storage, revision - 1, revision):
-            await work.turn()
-            ends -= {change.key for change in page if change.previous and change.entry}
+        changes = commits.changes_between(storage, revision - 1, revision)
+        ends -= {one.key async for one in changes if one.previous and one.entry and one.key in ends}
     return ends

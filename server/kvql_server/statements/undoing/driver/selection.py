@@ -9,7 +9,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Hashable
 from contextlib import closing, suppress
+from dataclasses import dataclass
 from functools import partial
+from itertools import groupby
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from kvql.errors import Error, Reason
@@ -73,6 +76,16 @@ class _Match(NamedTuple):
     """Whether the next newer commit doesn't match."""
 
 
+@dataclass(slots=True)
+class _Series:
+    """Chosen commits without any others between them."""
+
+    first: int
+    last: int
+    has_only_rows: bool
+    defines: bool = False
+
+
 class Selection:
     """The commits of a range that the user sees, and that satisfy the condition."""
 
@@ -96,12 +109,6 @@ class Selection:
         self.chosen: set[int] = set()
         self.parts: list[Part] = []
         """The newest one comes first."""
-        self._series: list[int] = []
-        """The last and the first revision of the chosen commits since the last other one."""
-        self._series_defines = False
-        self._series_has_only_rows = False
-        self._may_extend = False
-        """Whether the last of the ``parts`` changes only rows."""
         self._origins = Counter[tuple[str, str]]()
         self._shortened: list[Table] = []
         """The tables that have changes in the range which are no longer in their history."""
@@ -209,14 +216,12 @@ class Selection:
         starts = {SYSTEM_NAMESPACE: after} | {storage: max(after, one.since) for storage, one in sight.tables.items()}
         for storage, start in starts.items():
             await self._call.work.turn()
-            async for page in sight.snapshot.commits(storage, start, until):
-                await self._call.work.turn()
-                for summary in page:
-                    found.setdefault(summary.revision, {})[storage] = summary
+            async for summary in self._call.work.each(sight.snapshot.commits(storage, start, until)):
+                found.setdefault(summary.revision, {})[storage] = summary
         # the line that an erased table leaves in SHOW HISTORY has nothing to undo
-        async for erasures in sight.snapshot.history(SYSTEM_NAMESPACE, ERASED_KEY, ERASED_KEY + "\0", after):
-            for entry in erasures.entries:
-                found.pop(entry.revision, None)
+        erasures = sight.snapshot.history(SYSTEM_NAMESPACE, ERASED_KEY, ERASED_KEY + "\0", after)
+        async for _, entry in self._call.work.each(erasures):
+            found.pop(entry.revision, None)
         return {revision: found[revision] for revision in sorted(found, reverse=True)}
 
     async def _matching(self, commits: dict[int, _Parts]) -> dict[int, Commit]:
@@ -225,10 +230,8 @@ class Selection:
         reads = self._inputs
         is_by_meta = reads - {"revision", "time", ""} <= _OF_META
         is_each_tested = not reads <= _OF_META | _OF_CONTENT
-        special = {
-            SYSTEM_NAMESPACE,
-            *[storage for storage, one in self._sight.tables.items() if one.reach or one.horizon],
-        }
+        restricted = [storage for storage, one in self._sight.tables.items() if one.reach or one.horizon]
+        special = {SYSTEM_NAMESPACE, *restricted}
         groups: dict[Hashable, list[int]] = {}
         definitions = 0  # a change of the catalog can change the names that later commits show
         async for piece in self._call.work.pieces(list(commits.items())):
@@ -250,11 +253,10 @@ class Selection:
         for revision in members:
             await self._call.work.turn()
             parts = commits[revision]
-            if is_by_meta and special.isdisjoint(parts):
-                samples.append(Commit(revision, fullest(parts).meta, {}, "", self._sight, []))
-            elif (commit := await self._described(parts)) is not None:
+            is_plain = is_by_meta and special.isdisjoint(parts)
+            if not is_plain and (commit := await self._described(parts)) is not None:
                 samples.append(commit)
-            elif is_by_meta and self._is_unlisted(parts):
+            elif is_plain or (is_by_meta and self._is_unlisted(parts)):
                 samples.append(Commit(revision, fullest(parts).meta, {}, "", self._sight, []))
         if condition is not None:
             samples = await condition.chosen(samples)
@@ -297,43 +299,34 @@ class Selection:
 
     async def divide(self, left_out: Collection[int], only_rows: Collection[int]) -> None:
         """Divide the matching commits into parts. The definitions of those with ``only_rows`` stay as they are."""
+        series: list[_Series] = []
+        is_open = False
         async for piece in self._call.work.pieces(list(self._matches.items())):
             for revision, match in piece:
                 if revision in left_out:
-                    self._end_series()
-                else:
-                    self._choose(revision, match, has_only_rows=match.has_catalog and revision in only_rows)
-        self._end_series()
+                    is_open = False
+                    continue
+                self._choose(revision, match)
+                # such a commit must not join a series whose definitions go back
+                has_only_rows = match.has_catalog and revision in only_rows
+                if match.ends_series or has_only_rows or not is_open:
+                    series.append(_Series(revision, revision, has_only_rows))
+                series[-1].first = revision
+                series[-1].defines |= match.defines and not has_only_rows
+                is_open = not has_only_rows
+        for defines, group in groupby(series, attrgetter("defines")):
+            own = [Part(one.first, one.last, one.has_only_rows) for one in group]
+            self.parts += own if defines or len(own) == 1 else [Part(own[-1].first, own[0].last, is_mixed=True)]
 
-    def _choose(self, revision: int, match: _Match, *, has_only_rows: bool) -> None:
-        if match.ends_series or has_only_rows:  # such a commit must not join a series whose definitions go back
-            self._end_series()
+    def _choose(self, revision: int, match: _Match) -> None:
         self.chosen.add(revision)
         self._written.update(commit_statement_format.storages_in(match.statements))
-        self._series = [self._series[0] if self._series else revision, revision]
-        self._series_has_only_rows = has_only_rows
-        if has_only_rows:
-            self._end_series()
-        else:
-            self._series_defines |= match.defines
         if not match.is_listed:
             self._unlisted += 1
             return
         if self._condition is not None and is_undo(match.statements):
             self._undos.append(revision)
         self._origins[match.user, parts_of(match.origin).application or ""] += 1
-
-    def _end_series(self) -> None:
-        if not self._series:
-            return
-        last, first = self._series
-        if self._may_extend and not self._series_defines:
-            self.parts[-1] = Part(first, self.parts[-1].last, is_mixed=True)
-        else:
-            self.parts.append(Part(first, last, is_mixed=self._series_has_only_rows))
-        self._may_extend = not self._series_defines
-        self._series = []
-        self._series_defines = False
 
     @property
     def _count(self) -> int:

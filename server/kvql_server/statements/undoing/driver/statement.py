@@ -98,7 +98,7 @@ class Undo:
             if not command.whole_history:
                 commits.check_numbers()
             await selection.find(self._transaction, command.where)
-            now = await catalogs.read(self._transaction.look, self._transaction.store_time, self._call.work.turn)
+            now = await catalogs.read(self._transaction.look, self._transaction.store_time, self._call.work)
             await self._read_requests(now, selection.matching)
             await selection.leave_out(commits.requests)
             self._own = await self._prepare_parts(selection)
@@ -271,9 +271,8 @@ class Undo:
         self.commits.held_back = revisions
         if revisions and (visible := sorted((await self._exactly(revisions)).matching)[-_NAMED_MAX:]):
             numbers = list(map(str, visible))
-            message = (
-                f"an earlier undo has left changes of {'revisions' if numbers[1:] else 'revision'} {listed(numbers)}"
-            )
+            noun = "revisions" if numbers[1:] else "revision"
+            message = f"an earlier undo has left changes of {noun} {listed(numbers)}"
             hint = f"DRY RUN RESTORE REVISION WHERE revision IN ({', '.join(numbers)}) ON CONFLICT MERGE"
             self._notices.append(Notice(message, hint, errors.DOUBT))
 
@@ -305,7 +304,7 @@ class Undo:
 
     async def _check_tables(self, commits: Commits, written: set[Id], report: Report) -> None:
         """Report the effects of the commits that remain in their tables once all parts are undone."""
-        before = commits.before if commits.chosen is None else min(commits.chosen) - 1
+        before = commits.span[0] - 1
         for id, table in commits.catalogs.now.live.items():
             if id in written and self._transaction.writes.of(table.storage) and commits.may_read(table):
                 report.notices += await jumped_sequences.notices(commits, table)
@@ -349,7 +348,7 @@ class Undo:
         changes: Changes = ()
         for prepared in merged.parts[1:]:
             if total.skipped.count:
-                lost += await undo.lost()
+                lost += await undo.copies.lost()
             if transaction.statement_writes is not None:  # a new attempt clears them
                 changes = summed(changes, await transaction.statement_writes.count({}, self._call.work.turn))
                 transaction.statement_writes.clear()
@@ -369,5 +368,5 @@ class Undo:
     async def _keep_indexes(self) -> None:
         transaction = self._transaction
         if (self._installed or transaction.indexes.built) and not transaction.is_block:  # or COMMIT does this
-            now = await catalogs.read(transaction.look, transaction.store_time, self._call.work.turn)
+            now = await catalogs.read(transaction.look, transaction.store_time, self._call.work)
             transaction.indexes.keep({id[0]: now.live[id].record.indexes for id in self._installed if id in now.live})

@@ -67,10 +67,9 @@ class ClientReads:
     async def _all_digests(self) -> dict[int, str]:
         if self._digests is None:
             snapshot = self._commits.transaction.snapshot
-            work = self._commits.call.work
             self._digests = {}
-            async for page in snapshot.facts(reads_storage(self._table.storage), self._before, snapshot.revision):
-                await work.turn()
-                work.take(sum([_DIGEST_BYTES + len(one.text) for one in page]))
-                self._digests |= {one.revision: one.text for one in page}
+            facts = snapshot.facts(reads_storage(self._table.storage), self._before, snapshot.revision)
+            async for one in self._commits.work.each(facts):
+                self._commits.work.take(_DIGEST_BYTES + len(one.text))
+                self._digests[one.revision] = one.text
         return self._digests

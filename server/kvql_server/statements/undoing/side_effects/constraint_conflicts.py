@@ -39,7 +39,7 @@ class Dependencies:
         """The second check is ``of_rewound`` rows. The first compares these with their state before earlier undos."""
         self._commits = commits
         self._transaction = commits.transaction
-        self._turn = commits.call.work.turn
+        self._turn = commits.work.turn
         self._report = report
         self._undos = undos
         self._own = own

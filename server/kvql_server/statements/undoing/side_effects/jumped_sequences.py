@@ -63,7 +63,7 @@ async def _removed(commits: Commits, table: Relation, column: str, ids: Collecti
     before = set()
     after = set()
     while some := list(islice(keys, _PAGE_KEYS)):
-        await commits.call.work.turn()
+        await commits.work.turn()
         for key, entry in zip(some, await transaction.snapshot.get_many(table.storage, some), strict=True):
             if entry is not None and (old := _id_in(entry.value, column)) in ids:
                 before.add(old)

@@ -7,6 +7,7 @@ one is not noticed.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import AsyncIterator, Collection, Hashable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -42,7 +43,7 @@ async def skip_together(commits: Commits, report: Report, undo: PairUndo) -> Non
     """Skip both keys of a row that has moved within its table, if one of them is skipped."""
     if not undo.skipped or not undo.target.keyed:
         return
-    work = commits.call.work
+    work = commits.work
     sources: dict[Hashable, list[str]] = {}
     destinations: dict[Hashable, list[str]] = {}
     contents: dict[str, list[Hashable]] = {}
@@ -99,10 +100,9 @@ async def _changes_of_keys(commits: Commits, id: Id) -> list[Move]:
 
 
 async def _episodes(commits: Commits, id: Id) -> AsyncIterator[tuple[str, Episode]]:
-    async for page in Trails(commits, id[0]).episodes():
-        for key, episodes in page:
-            for episode in episodes:
-                yield key, episode
+    async for key, episodes in commits.work.each(Trails(commits, id[0]).episodes()):
+        for episode in episodes:
+            yield key, episode
 
 
 class Item(NamedTuple):
@@ -176,21 +176,17 @@ class _Table:
         """If an item stands for a small collection, add the members that it had at a revision."""
         if not is_head(entry.value) or Head.of(entry.value).size > _COMPARED_MEMBERS_MAX:
             return item
-        found = []
         with self._commits.snapshot(revision) as earlier:
-            async for page in earlier.scan(members_storage(self.relation.storage), *layout.key_range(key)):
-                await self._commits.call.work.turn()
-                members = [layout.decode(place, pair.value) for place, pair in page]
-                found += [repr(member.value) for member in members if member is not None]
-        self._commits.call.work.take(_VALUE_BYTES * len(found))
+            pairs = earlier.scan(members_storage(self.relation.storage), *layout.key_range(key))
+            members = [layout.decode(place, pair.value) async for place, pair in self._commits.work.each(pairs)]
+        found = [repr(member.value) for member in members if member is not None]
+        self._commits.work.take(_VALUE_BYTES * len(found))
         return item._replace(members=_hashes(found))
 
     async def rows(self, revision: int) -> AsyncIterator[tuple[str, Mapping[str, Any]]]:
         with self._commits.snapshot(revision) as earlier:
-            async for page in earlier.scan(self.relation.storage):
-                for key, entry in page:
-                    await self._commits.call.work.turn()
-                    yield key, self.cells(key, entry)
+            async for key, entry in self._commits.work.each(earlier.scan(self.relation.storage)):
+                yield key, self.cells(key, entry)
 
 
 def _texts(cell: Any) -> list[str]:
@@ -253,7 +249,7 @@ class Copies:
         self._report = report
         self._undos = {undo.id: undo for undo in undos}
         self._target = target
-        self._work = commits.call.work
+        self._work = commits.work
         self._counted: set[tuple[Id, str]] = set()
 
     async def lost(self) -> list[Item]:
@@ -262,7 +258,7 @@ class Copies:
 
     async def removed_by_others(self) -> list[Item]:
         """Return the data that the commits may have copied, and that a staying commit has then removed."""
-        return await self._listed(self._removed_by_others())
+        return await self._listed(item async for item in self._removed_by_others() if item.values)
 
     async def _listed(self, items: AsyncIterator[Item]) -> list[Item]:
         found = []
@@ -313,8 +309,7 @@ class Copies:
             if source.record.view is not None or not (commits.may_read(kept) and await commits.is_kept(kept)):
                 continue
             async for item in self._removed_from(source, has_copied_rows=is_named or is_alike):
-                if item.values:
-                    yield item
+                yield item
             if is_copied and not (is_named or is_alike):
                 async for item in self._removed_originals(source):
                     yield item
@@ -335,14 +330,11 @@ class Copies:
         if not removed:
             return
         # the history doesn't say which of several equal rows was copied, and any of them keeps the data
-        async for page in commits.transaction.snapshot.scan(source.storage):
-            for key, entry in page:
-                await self._work.turn()
-                if is_original(entry):
-                    removed.pop(table.item(table.cells(key, entry), None).values, None)
+        async for key, entry in self._work.each(commits.transaction.snapshot.scan(source.storage)):
+            if is_original(entry):
+                removed.pop(table.item(table.cells(key, entry), None).values, None)
         for item in removed.values():
-            if item.values:
-                yield item
+            yield item
 
     async def _removed_from(self, source: Relation, *, has_copied_rows: bool) -> AsyncIterator[Item]:
         commits = self._commits
@@ -383,14 +375,12 @@ class Copies:
                 cleared = cells.cleared(row, table.cells(key, episode.after))
                 if (item := table.item(row, episode, cleared)).texts:
                     items.append(await table.with_members(item, key, episode.before, episode.since))
-        counts = dict.fromkeys([text for item in items for text in item.texts], 0)
-        if counts:
+        wanted = {text for item in items for text in item.texts}
+        counts = Counter[int]()
+        if wanted:
             async for key, episode in _episodes(self._commits, undo.id):
                 if episode.before is not None and not episode.is_update:
-                    for text in filter(
-                        counts.__contains__, table.item(table.cells(key, episode.before), episode).texts
-                    ):
-                        counts[text] += 1
+                    counts.update(table.item(table.cells(key, episode.before), episode).texts & wanted)
         for item in items:
             yield item._replace(texts=frozenset([text for text in item.texts if counts[text] <= 1]))
 

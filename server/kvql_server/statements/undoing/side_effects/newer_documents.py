@@ -159,17 +159,15 @@ async def _count_newer(commits: Commits, table: Relation, before: int, migration
     found: dict[_Trait, None] = {}
     examples = []
     count = 0
-    async for page in snapshot.changes(table.storage, max(before, table.record.since), snapshot.revision):
-        await commits.call.work.turn()
-        for change in page:
-            if change.previous or change.entry is None or transaction.writes.write(table.storage, change.key):
-                continue
-            if traits := migration.traits_of(await _shape(commits, change.entry.value)):
-                found |= dict.fromkeys(traits)
-                count += 1
-                if count <= _NAMED_MAX:
-                    row = cells.row_title(table.record, cells.of_row(change.entry.value)) if table.record.fields else ""
-                    examples.append(row or f"key {short(change.key)}")
+    async for change in commits.changes_between(table.storage, max(before, table.record.since), snapshot.revision):
+        if change.previous or change.entry is None or transaction.writes.write(table.storage, change.key):
+            continue
+        if traits := migration.traits_of(await _shape(commits, change.entry.value)):
+            found |= dict.fromkeys(traits)
+            count += 1
+            if count <= _NAMED_MAX:
+                row = cells.row_title(table.record, cells.of_row(change.entry.value)) if table.record.fields else ""
+                examples.append(row or f"key {short(change.key)}")
     if not count:
         return None
     added = counted(count, "row" if table.record.fields else "document")
@@ -184,7 +182,7 @@ async def _count_newer(commits: Commits, table: Relation, before: int, migration
 
 async def _shape(commits: Commits, value: Any) -> Shape:
     """Return the shape of a document, or of a string that holds one. Any other value has an empty shape."""
-    work = commits.call.work
+    work = commits.work
     await work.turn()
     size = len(value.text if type(value) is Json else value if type(value) is str else "")
     return await work.aside(_shape_of, value) if size > _SHORT_BYTES else _shape_of(value)

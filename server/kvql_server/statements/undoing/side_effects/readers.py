@@ -86,7 +86,7 @@ async def report_all(commits: Commits, report: Report) -> None:
 
     The repair matters more than the report. If the search runs out of time, report what it has found so far.
     """
-    work = commits.call.work
+    work = commits.work
     search = _Search(commits)
     try:
         with work.time_share(_TIME_SHARE):
@@ -136,9 +136,8 @@ async def affected_by(
     search = _Search(commits)
     readers = await search.readers()
     if not await search.has_mistake():
-        return [], [
-            Notice(f"the history contains no changes for {commits.title}, so no commit is known to be affected")
-        ]
+        message = f"the history contains no changes for {commits.title}, so no commit is known to be affected"
+        return [], [Notice(message)]
     doubtful = [one.revision for one in readers if one.reading is Reading.POSSIBLE]
     found = []
     if doubtful:
@@ -154,15 +153,15 @@ class _Search:
 
     def __init__(self, commits: Commits) -> None:
         self._commits = commits
-        self._before = min(commits.chosen) - 1 if commits.chosen else commits.before
-        self._last = max(commits.chosen) if commits.chosen else commits.last
+        self.mistake = commits.span
+        self._before = self.mistake[0] - 1
+        self._last = self.mistake[-1]
         self._tables: list[WrongValues] = []
         self._client_reads: dict[str, ClientReads] = {}
         self._undos: list[int] = []
         """The commits that have undone the mistake."""
         self.undone = commits.requests.undone()
         self._last_purge = 0
-        self.mistake = range(self._before + 1, self._last + 1)
         self.found: list[Reader] = []
         """The readers up to the revision ``checked_until``."""
         self.checked_until = self._before + 1
@@ -176,7 +175,7 @@ class _Search:
         self._last_purge = await erased.last(commits.transaction)
         others = _OtherSources(commits, earliest)
         for revision, written in sorted((await self._relevant_commits()).items()):
-            await commits.call.work.turn()
+            await commits.work.turn()
             if commits.is_chosen(revision):
                 self._add_mistake(revision, written)
             elif reading := await self._visit(others, revision, written):
@@ -188,12 +187,9 @@ class _Search:
 
     async def has_mistake(self) -> bool:
         """Return whether the user's tables, or the definitions, have any commit of the mistake in their history."""
-        snapshot = self._commits.transaction.snapshot
         for storage in (*[one.storage for one in self._tables], SYSTEM_NAMESPACE):
-            async for page in snapshot.commits(storage, self._before, self._last):
-                await self._commits.call.work.turn()
-                if page:
-                    return True
+            if await anext(self._commits.summaries(storage, self._before, self._last), None) is not None:
+                return True
         return False
 
     async def _relevant_commits(self) -> dict[int, _Written]:
@@ -210,25 +206,23 @@ class _Search:
             until = max(last_reader, self._last, *table.misdefined)
             await unchecked.add_after(table.relation, max(until, table.since))
             async for page in snapshot.commits(table.storage, max(before, table.since), until):
-                await commits.call.work.turn()
+                await commits.work.turn()
                 unchecked.add(table.relation.name, page)
                 table.overwrites.commit_revisions += [commit.revision for commit in page]
                 for commit in page:
                     is_wrong = commits.is_chosen(commit.revision) or commit.revision in table.misdefined
                     lines = commit.meta.statements
                     if not commit.expired and (is_wrong or _has_read(lines) or _restores(lines)):
-                        commits.call.work.take(_COMMIT_BYTES)
+                        commits.work.take(_COMMIT_BYTES)
                         found.setdefault(commit.revision, {})[table] = commit
                         table.history.expect(commit)
         self.unchecked = unchecked.notices()
         if last_reader <= before:
             return {}  # without a reader, the undone commits need no visit either
         for table in [one for one in self._tables if one.relation.record.has_collections]:
-            async for page in snapshot.commits(members_storage(table.storage), before, last_reader):
-                await commits.call.work.turn()
-                for commit in page:
-                    if commit.revision in found:
-                        table.members.expect(commit)
+            async for commit in commits.summaries(members_storage(table.storage), before, last_reader):
+                if commit.revision in found:
+                    table.members.expect(commit)
         return found
 
     def _add_mistake(self, revision: int, written: _Written) -> None:
@@ -375,22 +369,22 @@ async def _tables(commits: Commits, before: int, earliest: Definitions) -> list[
     dropped = [one for one in now.dropped.values() if user.is_admin or user.owns(one.record)]
     found = []
     for one in (*now.live.values(), *dropped):
-        await commits.call.work.turn()
+        await commits.work.turn()
         if one.record.view is None and not is_temporary(one.name) and commits.may_read(one):
             past = await column_history.of(commits.transaction, one.record)
-            found.append(WrongValues(commits, one, past.since(before), before))
+            table = WrongValues(commits, one, past.since(before), before)
+            found.append(table)
             changed = commits.transaction.snapshot.changed(one.storage)
-            if (changed is None or changed > before) and not await commits.is_kept(one):
-                found[-1].has_gap = True
+            table.has_gap = (changed is None or changed > before) and not await commits.is_kept(one)
             if (after := commits.catalogs.after.stored(one.id)) is None:
                 if one.name in earliest.named and one.name not in commits.catalogs.after.named:
-                    found[-1].add_to_all(WHOLE)  # it was created later, in place of a table that the mistake removed
+                    table.add_to_all(WHOLE)  # it was created later, in place of a table that the mistake removed
                 continue
             if one.id in commits.catalogs.after.live and earliest.named.get(after.name, after).id != one.id:
-                found[-1].add_to_all(WHOLE)  # it has taken the place of another table
+                table.add_to_all(WHOLE)  # it has taken the place of another table
             if (first := earliest.stored(one.id)) is not None:
-                found[-1].misdefined = await under_definition(commits, first, after, before)
-                found[-1].misconstrained = _under_new_constraints(first.record, after.record)
+                table.misdefined = await under_definition(commits, first, after, before)
+                table.misconstrained = _under_new_constraints(first.record, after.record)
     return found
 
 
@@ -414,33 +408,26 @@ async def under_definition(commits: Commits, old: Relation, new: Relation, since
     """Return the later revisions that may have used a changed default, type or time to live, each with those paths."""
     fields = {field.number: field for field in old.record.fields}
     columns = [(fields[field.number], field) for field in new.record.fields if field.number in fields]
-    of_all: set[Path] = {
-        (recorded_reads.VALUE, one.name) for first, one in columns if not cells.has_type_of(first, one)
-    }
+    retyped = [one.name for first, one in columns if not cells.has_type_of(first, one)]
+    of_all: set[Path] = {(recorded_reads.VALUE, name) for name in retyped}
     if old.record.options.get("default_ttl") != new.record.options.get("default_ttl"):
         of_all.update([(recorded_reads.EXPIRY,), (recorded_reads.EXISTENCE,)])
-    paths = frozenset(
-        of_all.union([(recorded_reads.VALUE, one.name) for first, one in columns if first.default != one.default])
-    )
+    with_new_default = [one.name for first, one in columns if first.default != one.default]
+    paths = frozenset([*of_all, *[(recorded_reads.VALUE, name) for name in with_new_default]])
     found: dict[int, frozenset[Path]] = {}
     if not paths:
         return found
-    snapshot = commits.transaction.snapshot
-    async for page in snapshot.commits(new.storage, since, snapshot.revision):
-        await commits.call.work.turn()
-        for one in page:
-            has_used = one.inserted or (one.updated and (of_all or _takes_defaults(one.meta.statements, new)))
-            if has_used and not commits.is_chosen(one.revision):
-                found[one.revision] = paths
+    async for one in commits.summaries(new.storage, since):
+        has_used = one.inserted or (one.updated and (of_all or _takes_defaults(one.meta.statements, new)))
+        if has_used and not commits.is_chosen(one.revision):
+            found[one.revision] = paths
     return found
 
 
 def _takes_defaults(lines: str, table: Relation) -> bool:
     """Return whether a commit may have given a default to a row that existed."""
-    if any(
-        one.table == table.storage and (recorded_reads.DEFINITION,) in one.own
-        for one in recorded_reads.of_commit(lines) or ()
-    ):
+    reads = recorded_reads.of_commit(lines) or ()
+    if any(one.table == table.storage and (recorded_reads.DEFINITION,) in one.own for one in reads):
         return True
     return any(write.inserts for write in writes_to(lines, [table.name]))
 
@@ -479,13 +466,10 @@ def _writes(readers: Iterable[Reader]) -> str:
 
 def _statement_for(commits: Commits, revisions: list[int], *, is_complete: bool) -> str:
     """Return a statement that lists these readers of an undo. Unless the list ``is_complete``, it has had others."""
-    chosen = commits.chosen or range(commits.before + 1, commits.last + 1)
-    first = min(chosen)
-    last = max(chosen)
-    has_gaps = len(chosen) <= last - first
-    if has_gaps or not is_complete:  # affected_by() would list more commits
+    span = commits.span
+    if len(commits.selected) < len(span) or not is_complete:  # affected_by() would list more commits
         return f"SHOW HISTORY WHERE {_condition(revisions)}"
-    arguments = f"{first}" if first == last else f"{first}, {last}"
+    arguments = f"{span[0]}" if len(span) == 1 else f"{span[0]}, {span[-1]}"
     return f"SHOW HISTORY WHERE affected_by({arguments})"
 
 

@@ -52,12 +52,9 @@ async def report_all(
 
 async def _staying(commits: Commits, table: Relation, after: int) -> AsyncIterator[Summary]:
     """Yield the commits of a table after a revision that are not undone, the newest one first."""
-    snapshot = commits.transaction.snapshot
-    async for page in snapshot.commits(table.storage, after, snapshot.revision):
-        await commits.call.work.turn()
-        for commit in page:
-            if commits.stays(commit.revision):
-                yield commit
+    async for commit in commits.summaries(table.storage, after):
+        if commits.stays(commit.revision):
+            yield commit
 
 
 async def _under_wrong_definition(commits: Commits, table: Relation) -> Notice | None:
@@ -120,32 +117,30 @@ async def _missed_updates(commits: Commits, table: Relation, returned: Counter[i
     """Count the restored rows that were absent when a commit updated all rows, or may have filled an added column."""
     if not returned:
         return None
-    snapshot, oldest = commits.transaction.snapshot, min(returned)
+    oldest = min(returned)
     past = await column_history.of(commits.transaction, table.record)
     added = {one.step.number: one.step.revision for one in past.since(oldest) if one.before is None}
     columns = {one.name: added[one.number] for one in table.record.fields if one.number in added and not one.generated}
     size = commits.call.engine.size(table.storage)[0]
-    async for page in snapshot.commits(table.storage, oldest, snapshot.revision):
-        await commits.call.work.turn()
-        for commit in page:
-            size -= commit.inserted - commit.deleted  # the size before this commit
-            is_whole = commit.updated >= size
-            if not commit.updated or not (is_whole or columns) or not commits.stays(commit.revision):
-                continue
-            # an ALTER and an undo can also count as updates of rows
-            updates = [write for write in statements_of(commit.meta.statements) if write.updates]
-            filled = [
-                name
-                for name, revision in columns.items()
-                if revision <= commit.revision and any(name in write.assigned for write in updates)
-            ]
-            # in a table of one row, each update is one of all rows
-            if filled or (is_whole and any(size > 1 or write.is_whole for write in updates)):
-                count = sum([count for revision, count in returned.items() if revision < commit.revision])
-                what = f"set the new column {listed(filled)}" if filled else "updated all rows"
-                restored = counted(count, "restored row")
-                message = f"{restored} did not receive the update in revision {commit.revision}, which {what}"
-                return Notice(f"{table.title}: {message}", "run the later updates again on the restored rows")
+    async for commit in commits.summaries(table.storage, oldest):
+        size -= commit.inserted - commit.deleted  # the size before this commit
+        is_whole = commit.updated >= size
+        if not commit.updated or not (is_whole or columns) or not commits.stays(commit.revision):
+            continue
+        # an ALTER and an undo can also count as updates of rows
+        updates = [write for write in statements_of(commit.meta.statements) if write.updates]
+        filled = [
+            name
+            for name, revision in columns.items()
+            if revision <= commit.revision and any(name in write.assigned for write in updates)
+        ]
+        # in a table of one row, each update is one of all rows
+        if filled or (is_whole and any(size > 1 or write.is_whole for write in updates)):
+            count = sum([count for revision, count in returned.items() if revision < commit.revision])
+            what = f"set the new column {listed(filled)}" if filled else "updated all rows"
+            restored = counted(count, "restored row")
+            message = f"{restored} did not receive the update in revision {commit.revision}, which {what}"
+            return Notice(f"{table.title}: {message}", "run the later updates again on the restored rows")
     return None
 
 
@@ -183,20 +178,18 @@ async def _dropped_columns(commits: Commits, report: Report, table: Relation) ->
         return None
     count = 0
     names: set[str] = set()
-    async for page in Trails(commits, table.storage).episodes(sorted(shapes)):
-        for key, episodes in page:
-            await commits.call.work.turn()
-            changed = set()
-            for episode in episodes:
-                shape = next((one for revision, one in shapes.items() if revision > episode.until), None)
-                if shape is not None and episode.before is not None:
-                    old = shape.cells(episode.before)
-                    new = {} if episode.after is None else shape.cells(episode.after)
-                    changed.update([name for name in shape.fields if old.get(name) != new.get(name)])
-            if changed:  # an undo that brings the columns back must retry the row
-                report.unreverted.add_row(table.storage, key, episodes, is_whole=False)
-            count += bool(changed)
-            names |= changed
+    async for key, episodes in commits.work.each(Trails(commits, table.storage).episodes(sorted(shapes))):
+        changed = set()
+        for episode in episodes:
+            shape = next((one for revision, one in shapes.items() if revision > episode.until), None)
+            if shape is not None and episode.before is not None:
+                old = shape.cells(episode.before)
+                new = {} if episode.after is None else shape.cells(episode.after)
+                changed.update([name for name in shape.fields if old.get(name) != new.get(name)])
+        if changed:  # an undo that brings the columns back must retry the row
+            report.unreverted.add_row(table.storage, key, episodes, is_whole=False)
+        count += bool(changed)
+        names |= changed
     if not count:
         return None
     message = f"{counted(count, 'row')} had changes in columns that were dropped later: {listed(sorted(names))}"

@@ -41,7 +41,7 @@ class TableHistory:
 
     def __init__(self, commits: Commits, storage: str, before: int) -> None:
         self._snapshot = commits.transaction.snapshot
-        self._work = commits.call.work
+        self._work = commits.work
         self._storage = storage
         self._before = before
         self._look_ups_left = LOOK_UPS_MIN + commits.call.engine.size(storage)[0] // _ROWS_PER_LOOK_UP
@@ -55,24 +55,22 @@ class TableHistory:
         if not commit.erased and _size(commit) <= _CHANGES_MAX:
             self._expected[commit.revision] = commit
 
-    async def changes(self, after: int, until: int) -> AsyncIterator[list[Change]]:
-        """Yield the net changes between two revisions in small pages. Raise ``Compacted`` if they aren't kept."""
+    async def changes(self, after: int, until: int) -> AsyncIterator[Change]:
+        """Yield the net changes between two revisions. Raise ``Compacted`` if they aren't kept."""
         await self._count_request()
         revisions = range(after + 1, until + 1)
         if all(map(self._changes.__contains__, revisions)):
-            found = self._changes[until] if len(revisions) == 1 else await self._net_changes(revisions)
-            async for piece in self._work.pieces(found):
-                yield piece
-            return
-        async for page in self._snapshot.changes(self._storage, after, until):
-            async for piece in self._work.pieces(page):
-                yield piece
+            pages = self._work.pieces(await self._net_changes(revisions))
+        else:
+            pages = self._snapshot.changes(self._storage, after, until)
+        async for change in self._work.each(pages):
+            yield change
 
     async def _net_changes(self, revisions: range) -> list[Change]:
         net: dict[str, Change] = {}
         for revision in revisions:
-            await self._work.turn()
             for change in self._changes[revision]:
+                await self._work.turn()
                 net[change.key] = Change(change.key, change.entry, net.get(change.key, change).previous)
         return [one for one in net.values() if one.entry is not None or one.previous is not None]
 
@@ -90,10 +88,8 @@ class TableHistory:
             yield self._rows[key]
             return
         snapshot = self._snapshot
-        texts: dict[int, str] = {}
-        async for some in snapshot.facts(self._storage, since, snapshot.revision, key, key + "\0"):
-            await self._work.turn()
-            texts |= {one.revision: one.text for one in some}
+        facts = snapshot.facts(self._storage, since, snapshot.revision, key, key + "\0")
+        texts = {one.revision: one.text async for one in self._work.each(facts)}
         async for page in snapshot.history(self._storage, key, key + "\0", since):
             yield RowHistory(list(page.entries), texts)
 
@@ -146,14 +142,12 @@ class TableHistory:
 
     async def _index_facts(self) -> None:
         moves = []
-        async for page in self._snapshot.facts(self._storage, self._before, self._snapshot.revision):
-            await self._work.turn()
-            for one in page:
-                if one.key in self._rows:
-                    self._rows[one.key].facts[one.revision] = one.text
-                if old_key := write_metadata.earlier_key(one.text):
-                    self._work.take(_STATE_BYTES + len(old_key) + len(one.key))
-                    moves.append(Move(one.revision, old_key, one.key))
+        async for one in self._work.each(self._snapshot.facts(self._storage, self._before, self._snapshot.revision)):
+            if one.key in self._rows:
+                self._rows[one.key].facts[one.revision] = one.text
+            if old_key := write_metadata.earlier_key(one.text):
+                self._work.take(_STATE_BYTES + len(old_key) + len(one.key))
+                moves.append(Move(one.revision, old_key, one.key))
         self._moves = sorted(moves)
 
 

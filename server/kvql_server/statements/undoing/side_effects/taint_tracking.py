@@ -9,7 +9,7 @@ a RESTORE repairs it. A client's lookup also takes into account that another wri
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import AsyncIterator, Collection, Iterable
+from collections.abc import Collection, Iterable
 from enum import IntEnum
 from itertools import chain
 from typing import Final, NamedTuple
@@ -69,7 +69,7 @@ class WrongValues:
         """``before`` is the last revision before the mistake."""
         self._commits = commits
         self._snapshot = commits.transaction.snapshot
-        self._work = commits.call.work
+        self._work = commits.work
         self.relation = relation
         self.storage = relation.storage
         self.since = relation.record.since
@@ -152,7 +152,7 @@ class WrongValues:
         try:
             await self._follow_moves(revision)
             with self._commits.snapshot(before) as earlier:
-                async for change in self._changes(revision - 1, revision):
+                async for change in self.history.changes(revision - 1, revision):
                     if change.key not in self._since:
                         continue
                     changed = self._changed_content(change)
@@ -233,7 +233,7 @@ class WrongValues:
         found = Reading.POSSIBLE if self._is_wrong_in_all(paths) else Reading.NO
         try:
             await self._follow_moves(revision)
-            async for change in self._changes(revision - 1, revision):
+            async for change in self.history.changes(revision - 1, revision):
                 if not recorded_reads.overlap(paths, self._paths_of(change.key)):
                     continue
                 if change.key in self._certain or recorded_reads.overlap(paths, self._mistaken.get(change.key, _NONE)):
@@ -287,7 +287,7 @@ class WrongValues:
         await self._compare_all()
         await self._follow_moves(revision - 1)
         found = Reading.POSSIBLE if self._is_wrong_in_all(paths) else Reading.NO
-        async for change in self._changes(revision - 1, revision):
+        async for change in self.history.changes(revision - 1, revision):
             found = max(found, await self._judge_key(paths, change.key, revision))
             if found is Reading.CERTAIN:
                 break
@@ -319,7 +319,7 @@ class WrongValues:
         if key in self._mistaken and not self._only_pushed.get(key):
             return False
         has_popped = False
-        async for change in self._changes(revision - 1, revision, self.members):
+        async for change in self.members.changes(revision - 1, revision):
             item = change.previous
             if item is not None and change.key.startswith(key + SEPARATOR):
                 # an item that was updated may have been computed from its wrong value
@@ -391,11 +391,6 @@ class WrongValues:
                 self._certain.add(new_key)
         self._moved_until = until
 
-    async def _changes(self, after: int, until: int, history: TableHistory | None = None) -> AsyncIterator[Change]:
-        async for page in (history or self.history).changes(after, until):
-            for change in page:
-                yield change
-
     async def _compare_all(self) -> None:
         while self._unread:
             await self._compare(self._unread.popleft())
@@ -404,7 +399,7 @@ class WrongValues:
         by_key = self._computed if span.reading else self._mistaken
         overflow = self._in_all if span.reading else self._uncounted
         try:
-            async for change in self._changes(span.after, span.until):
+            async for change in self.history.changes(span.after, span.until):
                 paths = changed_paths(change, self._snapshot.time) | span.assigned
                 if len(self._in_some) + len(self._shared) + len(paths) > _PATHS_MAX:
                     paths = WHOLE

@@ -47,7 +47,7 @@ class UncheckedCommits:
         found = [one for one in writers if _is_unchecked(one.meta.statements)]
         found = [one for one in found if not (commits.is_chosen(one.revision) or one.revision in self._undone)]
         if found:
-            commits.call.work.take(_REVISION_BYTES * len(found))
+            commits.work.take(_REVISION_BYTES * len(found))
             self._revisions.update([one.revision for one in found])
             origins = {one.meta.origin for one in found}
             self._has_postgres_commits |= any(origin.startswith(POSTGRES_SESSION) for origin in origins)
@@ -58,7 +58,7 @@ class UncheckedCommits:
         snapshot = self._commits.transaction.snapshot
         count = 0
         async for page in snapshot.commits(table.storage, revision, snapshot.revision):
-            await self._commits.call.work.turn()
+            await self._commits.work.turn()
             if page and count >= COUNTED_MAX and table.name in self._tables:
                 self._is_exact = False
                 return

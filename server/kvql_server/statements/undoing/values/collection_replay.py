@@ -34,7 +34,7 @@ class CollectionReplay:
     def __init__(self, commits: Commits, table: Relation, planner: Planner, key: str, plan: Plan) -> None:
         self._commits = commits
         self._transaction = commits.transaction
-        self._work = commits.call.work
+        self._work = commits.work
         self._table = table
         self._planner = planner
         self._key = key

@@ -18,6 +18,7 @@ from kvql_server.catalog.records import Field, Namespace
 from kvql_server.statements.undoing.catalog.catalogs import Definitions
 from kvql_server.statements.undoing.driver.commits import Commits
 from kvql_server.statements.undoing.values import cells
+from kvql_server.statements.undoing.values.json_texts import text_of
 
 _DIGITS_MAX: Final = 5_000
 _EXACT: Final = Context(prec=_DIGITS_MAX, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[Inexact, InvalidOperation])
@@ -34,7 +35,7 @@ async def resolve(
     found: set[tuple[str, int | str]] = set()
     catalogs = [now, *earlier]
     for one in wanted:
-        await commits.call.work.turn()
+        await commits.work.turn()
         namesakes = [now.stored(table.id) for catalog in catalogs if (table := catalog.named.get(one.namespace))]
         tables = [table for table in namesakes if table and rights_on(commits.user, table.record).right]
         if not tables:
@@ -52,9 +53,8 @@ async def resolve(
 
 def _column(table: str, records: Sequence[Namespace], name: str) -> Field:
     fields = [(field, record) for record in records for field in record.fields]
-    alike = [one for one in fields if one[0].name == name] or [
-        one for one in fields if one[0].name.lower() == name.lower()
-    ]
+    alike = [one for one in fields if one[0].name == name]
+    alike = alike or [one for one in fields if one[0].name.lower() == name.lower()]
     if not alike:
         hint = f"its columns are {listed([field.name for field in records[0].fields])}"
         raise errors.error(errors.UNKNOWN_COLUMN, f'column "{short(name)}" of table {table} does not exist', hint=hint)
@@ -110,17 +110,11 @@ def taken_back(before: Any, after: Any, now: Any) -> Decimal | None:
     return difference(number_of(now), added(before, after))
 
 
-def _text_of(part: Any) -> str | None:
-    if type(part) is msgspec.Raw and bytes(part).startswith(b'"'):
-        return bytes(part)[1:-1].decode()
-    return part if type(part) is str else None
-
-
 def _summand(part: Any) -> Decimal | None:
     """Read a part as additions do. They start from 0, and Redis keeps a fraction as a text."""
     if cells.is_null(part):
         return Decimal(0)
-    text = _text_of(part)
+    text = text_of(part)
     return number_of(part) if text is None else _parsed(text)
 
 
@@ -134,10 +128,10 @@ def with_additions(before: Any, after: Any, now: Any) -> Any:
     number = difference(_summand(before), amount(now, after))
     if number is None or abs(number.adjusted()) > _DIGITS_MAX:
         return None
-    if _text_of(before) is None and _text_of(now) is None:
+    if text_of(before) is None and text_of(now) is None:
         return part_of(number, like=before if type(before) is float else now)
     # INCRBYFLOAT stores a whole result as an integer. So a whole number in a text is from a program that needs a text
-    stays_text = (_text_of(now) or "").removeprefix("-").isdigit()
+    stays_text = (text_of(now) or "").removeprefix("-").isdigit()
     is_integer = number == number.to_integral_value() and abs(number) < 2**63
     value = int(number) if is_integer and not stays_text else f"{number.normalize(_EXACT):f}"
     return msgspec.Raw(msgspec.json.encode(value)) if type(now) is msgspec.Raw else value

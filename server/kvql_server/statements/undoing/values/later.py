@@ -82,10 +82,6 @@ class Later:
                 return touch.undone is None and touch.revision > self.episode.until
         return False
 
-    async def values_at(self, path: Path) -> list[Any]:
-        """Return the values that the later writes have given a part, from the oldest on."""
-        return [touch.after for touch in await self.touches_at(path)]
-
     async def touches_at(self, path: Path) -> list[write_summaries.Touch]:
         """Return the later writes to a part that no undo has reverted, oldest first."""
         touches = (await self.history.touches()).get(path, ())
@@ -98,8 +94,7 @@ class Later:
         The expiry of the state ``lost`` doesn't count, because the episode has caused it."""
         steps = await self.history.standing()
         loss = None if lost is None else removals.Loss(lost, lost.revision)
-        trails = self.rules.trails
-        return await removals.last_intended(trails, steps, time, self.rules.turn, loss) > self.episode.until
+        return await removals.last_intended(self.rules.trails, steps, time, self.rules.turn, loss) > self.episode.until
 
     async def counts(self, path: Path) -> bool:
         """Return whether the episode's difference must be subtracted from a field."""

@@ -58,7 +58,7 @@ class Lifeline:
 async def read_moves(commits: Commits, storage: str, since: int, others: Container[str]) -> Moves:
     """Return the renames after a revision within a storage, and those between it and the ``others``."""
     snapshot = commits.transaction.snapshot
-    work = commits.call.work
+    work = commits.work
     moves: Moves = {}
     newest = 0
     async for commit in commits_with(snapshot, storage, since, snapshot.revision, _may_move, work):
@@ -98,18 +98,15 @@ async def _transfers(commits: Commits, revision: int, source: str, target: str) 
 
     A rename keeps the value and the expiry time of each pair, and the order of the keys.
     """
-    work = commits.call.work
     departures = defaultdict[tuple[int, int | None], deque[str]](deque)
     moves: Moves = {}
     for storage in (source, target):
-        async for page in commits.transaction.snapshot.changes(storage, revision - 1, revision):
-            await work.turn()
-            for change in page:
-                if storage == source and change.entry is None and change.previous is not None:
-                    work.take(_MOVE_BYTES)
-                    departures[_content(change.previous)].append(change.key)
-                elif storage == target and change.entry and (keys := departures.get(_content(change.entry))):
-                    moves[revision, (source, keys.popleft())] = target, change.key
+        async for change in commits.changes_between(storage, revision - 1, revision):
+            if storage == source and change.entry is None and change.previous is not None:
+                commits.work.take(_MOVE_BYTES)
+                departures[_content(change.previous)].append(change.key)
+            elif storage == target and change.entry and (keys := departures.get(_content(change.entry))):
+                moves[revision, (source, keys.popleft())] = target, change.key
     return moves
 
 
@@ -175,13 +172,8 @@ def _by_key_unless_moved(lifelines: list[Lifeline], trails: Mapping[Place, list[
         revisions = {step.revision for step in steps}
         existed = {step.revision for step in steps if step.before is not None}
         exists = {step.revision for step in steps if step.after is not None}
-        own = [
-            one._replace(
-                before=one.before if one.revision in existed else None,
-                after=one.after if one.revision in exists else None,
-            )
-            for one in trails[place]
-            if one.revision in revisions
-        ]
+        own = [one for one in trails[place] if one.revision in revisions]
+        own = [one if one.revision in existed else one._replace(before=None) for one in own]
+        own = [one if one.revision in exists else one._replace(after=None) for one in own]
         found.append(Lifeline(dict.fromkeys([0, *sorted(revisions)], place), own[-1].after, own))
     return found

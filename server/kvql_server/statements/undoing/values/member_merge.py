@@ -63,7 +63,7 @@ class MemberMerge:
             trails,
             self._values,
             (),
-            commits.call.work.turn,
+            commits.work.turn,
             keeps=False,
             merges=False,
             is_deep=False,

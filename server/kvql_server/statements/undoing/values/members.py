@@ -176,7 +176,7 @@ class CollectionUndo:
         first = episodes[0]
         if first.is_update and now is not None and first.after is not None and now.revision == first.after.revision:
             return _Life()
-        turn = self._commits.call.work.turn
+        turn = self._commits.work.turn
         trail = await self._heads.of(key)
         loss = removals.lost_by_expiry(self._commits, self._heads, key, trail)
         others = [step for step in trail if not self._heads.reverts(key, step.revision)]
@@ -319,7 +319,7 @@ class CollectionUndo:
             collection.head.last_id = max(collection.head.last_id, Head.of(loss.head.value).last_id)
 
     async def _members_at(self, collection: Collection, revision: int) -> AsyncIterator[list[tuple[str, Entry]]]:
-        work = self._commits.call.work
+        work = self._commits.work
         storage, owner = self._later.place_at(collection.key, revision)
         prefix, _ = layout.key_range(owner)
         start = prefix + _tag_of(collection)
@@ -334,7 +334,7 @@ class CollectionUndo:
         """Doubt each later write that may have had another effect on the right members."""
         kind = members.collection.kind
         for step in life.changes:
-            await self._commits.call.work.turn()
+            await self._commits.work.turn()
             before = step.before
             if life.loss and before and before.revision == life.loss.head.revision:
                 before = None
@@ -369,8 +369,8 @@ class CollectionUndo:
         if self._replayed is not None:
             own = [(key.removeprefix(prefix), one) for key, one in self._replayed.episodes if key.startswith(wanted)]
             for start in range(0, len(own), PAGE):
-                await self._commits.call.work.turn()
-                await self._transaction.writing.spill_ahead(min(PAGE, len(own) - start), self._commits.call.work)
+                await self._commits.work.turn()
+                await self._transaction.writing.spill_ahead(min(PAGE, len(own) - start), self._commits.work)
                 yield own[start : start + PAGE]
             return
         waiting = self._waiting
@@ -384,7 +384,7 @@ class CollectionUndo:
                 key, episodes = waiting.popleft()
                 if key.startswith(wanted):
                     page.append((key.removeprefix(prefix), episodes))
-            await self._transaction.writing.spill_ahead(len(page), self._commits.call.work)
+            await self._transaction.writing.spill_ahead(len(page), self._commits.work)
             yield page
 
     def _as_seen(self, collection: Collection, change: Episode, of_head: Sequence[Episode]) -> Episode:
@@ -401,12 +401,9 @@ class CollectionUndo:
 
     async def _has_pops(self) -> bool:
         commits = self._commits
-        async for page in self._transaction.snapshot.commits(self._storage, commits.before, commits.last):
-            await commits.call.work.turn()
-            for lines in {one.meta.statements for one in page if one.deleted and commits.is_chosen(one.revision)}:
-                if any(write.pops for write in statements_of(lines)):
-                    return True
-        return False
+        summaries = commits.summaries(self._storage, commits.before, commits.last)
+        texts = {one.meta.statements async for one in summaries if one.deleted and commits.is_chosen(one.revision)}
+        return any(write.pops for lines in texts for write in statements_of(lines))
 
 
 def _head_during(change: Episode, of_head: Sequence[Episode]) -> Episode:

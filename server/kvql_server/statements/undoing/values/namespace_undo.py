@@ -42,11 +42,11 @@ from kvql_server.statements.undoing.values.collection_replay import CollectionRe
 from kvql_server.statements.undoing.values.later import Later
 from kvql_server.statements.undoing.values.members import CollectionUndo, meets_head
 from kvql_server.statements.undoing.values.merge_rules import Rules
-from kvql_server.statements.undoing.values.pairs import GONE, REMOVED, Outcome, PairMerge, is_repaired
+from kvql_server.statements.undoing.values.pairs import GONE, REMOVED, PairMerge, is_repaired
 from kvql_server.statements.undoing.values.replay import Merges, Plan, Planner, RowMerge, Verdict
 from kvql_server.statements.undoing.values.schema_epochs import Epochs
 from kvql_server.statements.undoing.values.trails import Episode, States, Step, Trails, is_collection, is_successor
-from kvql_server.statements.undoing.values.value_merge import STAYS_CONVERTED, Documents, Rows, Span
+from kvql_server.statements.undoing.values.value_merge import STAYS_CONVERTED, Documents, Outcome, Rows, Span
 from kvql_server.transaction import scratch
 from kvql_server.transaction.spilled_reading import stored_entries
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED
@@ -58,7 +58,6 @@ _ON: Final = pb.RestoreRevisionCommand
 AS_NOW: Final = "as now"
 """Ends the withdrawn part of a row for which even rewinding the earlier undos would violate a constraint."""
 _key: Final = attrgetter("key")
-_revision: Final = attrgetter("revision")
 
 
 def is_of_data(error: Error) -> bool:
@@ -316,7 +315,7 @@ class PairUndo:
                     is_written = before is not after and await self._undo(key, [(episode, self.values)], now)
                 if not is_written and now is not None and self.values.changes_all:
                     await self._keep(key, before, now)
-            self.returned.update([self._absent_since(key, commits.last) for key in self._returned_keys()])
+            self.returned.update([self._last_before_expiry.get(key, commits.last) for key in self._returned_keys()])
             await self.end_page()
 
     async def _run_by_trails(self) -> None:
@@ -346,7 +345,7 @@ class PairUndo:
                 else:
                     await self._undo(key, [(one, await self._merger_of(one)) for one in found[key]], now)
             returned = [key for key in self._returned_keys() if found[key]]
-            self.returned.update([self._absent_since(key, found[key][-1].until) for key in returned])
+            self.returned.update([self._last_before_expiry.get(key, found[key][-1].until) for key in returned])
             for key in await self.end_page():
                 self.identities.note(key, _joined(found[key]) if key in plans else found[key])
 
@@ -359,9 +358,7 @@ class PairUndo:
             return False
         if self._links.has_any or plan.trail[0].revision <= max([plan.barrier, *self._boundaries]):
             return False
-        return not plan.has_head and len(plan.reverted) + len(plan.rewound & {*map(_revision, plan.trail)}) == len(
-            plan.trail
-        )
+        return not plan.has_head and all(step.revision in plan.reverted for step in plan.writes)
 
     async def _merger_of(self, episode: Episode) -> Documents:
         """Return the merger for the columns and labels that the table had during an episode."""
@@ -380,9 +377,6 @@ class PairUndo:
 
     def _returned_keys(self) -> list[str]:
         return [key for key, (old, new, _) in self._recent.items() if old is None and new is not None]
-
-    def _absent_since(self, key: str, last_undone: int) -> int:
-        return self._last_before_expiry.get(key, last_undone)
 
     async def end_page(self) -> Collection[str]:
         """Return the keys of the page that ``constraint_conflicts`` must check."""
@@ -487,9 +481,8 @@ class PairUndo:
         merge = RowMerge(self._commits, key, self._rules_of)
         try:
             outcome = await merge.of_episodes(merges, now, [] if key in self._absent else None)
-            outcome = outcome and self._admitted(
-                key, outcome, now, is_draft=self._commits.is_mixed or self.has_earlier_undos
-            )
+            is_draft = self._commits.is_mixed or self.has_earlier_undos
+            outcome = outcome and self._admitted(key, outcome, now, is_draft=is_draft)
         except Error as e:
             await self._reject(key, e, merge, episodes, now)
             return False

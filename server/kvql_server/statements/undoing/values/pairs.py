@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple
+from typing import Final
 
 from kvql_server.engines.base import Entry, WholeEntry
 from kvql_server.model.sameness import is_same_value
@@ -12,32 +12,13 @@ from kvql_server.statements.undoing.values import cells, counters, merge_verific
 from kvql_server.statements.undoing.values.later import Later
 from kvql_server.statements.undoing.values.merge_rules import Rules
 from kvql_server.statements.undoing.values.trails import EXPIRY, Episode, is_successor
-from kvql_server.statements.undoing.values.value_merge import Documents, Merged
+from kvql_server.statements.undoing.values.value_merge import Documents, Outcome
 
 GONE: Final = object()
 """The value of a pair that is deleted."""
 _REUSED: Final = findings.KEY_REUSED.reason
 _NEW_EXPIRY: Final = findings.EXPIRY_CHANGED.reason
 REMOVED: Final = "it was created again and removed later"
-
-
-class Outcome(NamedTuple):
-    """The pair after the undo. With a ``conflict``, it is that of KEEP LATER or MERGE if the statement has one, and
-    else that of DO UPDATE."""
-
-    value: Any
-    expires_at: int | None = None
-    conflict: str = ""
-    replaces: bool = False
-    """Whether the key passes from one row to another."""
-    columns: Sequence[str] = ()
-    """The cells that conflict."""
-    stays: bool = False
-    """Whether KEEP LATER has left an episode as it is, because the whole pair conflicts."""
-    other_unit: str = ""
-    """As in ``Merged``."""
-    is_earlier: bool = False
-    """Whether the last episode that was undone has brought back the row from before it, in the place of any other."""
 
 
 class PairMerge:
@@ -138,7 +119,7 @@ class PairMerge:
                 value = GONE if made.value is None else made.value
                 if now.expires_at is not None:
                     later.findings.add(findings.EXPIRY_KEPT)
-                return Outcome(value, now.expires_at, made.conflict, columns=made.columns)
+                return made._replace(value=value, expires_at=now.expires_at)
         if clash.columns and after is not None and now is not None:
             # the row that the commits have put in the place of another is merged like an updated one
             if before is not None and (keeps or all(name in self._rules.counters for name in clash.columns)):
@@ -188,7 +169,7 @@ class PairMerge:
         value, expires_at = (GONE, None) if now is None else (now.value, now.expires_at)
         return Outcome(value, expires_at, outcome.conflict, columns=outcome.columns, stays=True)
 
-    def _with_expiry(self, merged: Merged, before: Entry, after: Entry, now: Entry, later: Later) -> Outcome:
+    def _with_expiry(self, merged: Outcome, before: Entry, after: Entry, now: Entry, later: Later) -> Outcome:
         """The time of expiry is merged like a cell."""
         conflict = merged.conflict
         expires_at = now.expires_at
@@ -199,21 +180,22 @@ class PairMerge:
                 later.findings.add(findings.EXPIRY_CHANGED)
             else:
                 expires_at = before.expires_at
-        return Outcome(merged.value, expires_at, conflict, columns=merged.columns, other_unit=merged.other_unit)
+        return merged._replace(expires_at=expires_at, conflict=conflict)
 
     async def _later_change(
         self, key: str, episode: Episode, values: Documents, now: Entry | None, *, is_same: bool
-    ) -> Merged:
+    ) -> Outcome:
         """Describe how the whole pair differs from what an episode left. The result has no value."""
         after = episode.after
         if after is None:
-            return Merged(None, "" if now is None else _REUSED)
+            return Outcome(None, conflict="" if now is None else _REUSED)
         if now is None:
-            return Merged(None, "" if await self._has_expired(key, after, episode.until) else "it was deleted later")
+            has_expired = await self._has_expired(key, after, episode.until)
+            return Outcome(None, conflict="" if has_expired else "it was deleted later")
         if not is_same:
-            return Merged(None, _REUSED)
+            return Outcome(None, conflict=_REUSED)
         clash = values.later_change(after, now)
-        return clash if clash.conflict or after.expires_at == now.expires_at else Merged(None, _NEW_EXPIRY)
+        return clash if clash.conflict or after.expires_at == now.expires_at else Outcome(None, conflict=_NEW_EXPIRY)
 
     async def _has_expired(self, key: str, after: Entry, revision: int) -> bool:
         """Return whether a pair has expired as it was at a revision."""

@@ -177,7 +177,7 @@ async def _by_items(path: Path, sides: Sides[Any], later: Later) -> cells.Cell:
         return None
     turn = later.rules.turn
     # the single writes tell a removal and an insertion from the edit of a field, which the end states do not
-    states = [sides.before, sides.after, *await later.values_at(path), sides.now]
+    states = [sides.before, sides.after, *[touch.after for touch in await later.touches_at(path)], sides.now]
     fields = await items.identifying(states, turn) or await items.identifying(sides, turn)
     array: cells.Cell
     array, clashes = await _of_arrays(sides, fields, turn)

@@ -88,13 +88,11 @@ def lost_by_expiry(commits: Commits, trails: Trails, key: str, trail: Sequence[S
 
 async def may_have_come_and_gone(commits: Commits, table: Relation) -> bool:
     """Return False if the counts of the later commits show that no absent key has existed in between."""
-    snapshot = commits.transaction.snapshot
     inserts = False
     removes = not table.record.fields  # a key can have expired without a commit
-    async for page in snapshot.commits(table.storage, commits.last, snapshot.revision):
-        await commits.call.work.turn()
-        inserts |= any(one.inserted for one in page)
-        removes |= any(one.deleted for one in page)
+    async for commit in commits.summaries(table.storage, commits.last):
+        inserts |= commit.inserted > 0
+        removes |= commit.deleted > 0
         if inserts and removes:
             return True
     return False
@@ -105,7 +103,7 @@ async def evicted(commits: Commits, table: Relation) -> AsyncIterator[str]:
     records = [one.record for catalog in commits.catalogs if (one := catalog.stored(table.id))]
     if not any(record.options.get("evict") for record in records):
         return
-    async for key, steps in Trails(commits, table.storage).with_expiries():
+    async for key, steps in Trails(commits, table.storage).written_by(lambda commit: commit.expired):
         if any(_is_eviction(step, commits) for step in steps):
             yield key
 

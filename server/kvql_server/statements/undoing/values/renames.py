@@ -28,9 +28,10 @@ from kvql_server.statements.undoing.driver.report import Conflict, Report
 from kvql_server.statements.undoing.values import lifelines
 from kvql_server.statements.undoing.values.lifelines import Lifeline, Moves
 from kvql_server.statements.undoing.values.namespace_undo import PairUndo, Undos
-from kvql_server.statements.undoing.values.pairs import GONE, Outcome
+from kvql_server.statements.undoing.values.pairs import GONE
 from kvql_server.statements.undoing.values.replay import KEEPING, Plan, RowMerge
 from kvql_server.statements.undoing.values.trails import Place, Step, Trails
+from kvql_server.statements.undoing.values.value_merge import Outcome
 
 _STEP_BYTES: Final = 300
 
@@ -53,7 +54,7 @@ class _Placement:
 class Renames:
     def __init__(self, commits: Commits, report: Report, undos: Undos, relations: Sequence[Relation]) -> None:
         self._commits = commits
-        self._work = commits.call.work
+        self._work = commits.work
         self._report = report
         self._undos = undos
         self._names = {one.storage: one.name for one in relations if not (one.record.fields or one.record.query)}
@@ -122,13 +123,12 @@ class Renames:
         is_shared = any(undo.has_earlier_undos for undo in starts)
         if commits.is_mixed or commits.transaction.writes or is_shared or self._report.withdrawn:
             return None
-        snapshot = commits.transaction.snapshot
+        newest = commits.transaction.snapshot.revision
         found: set[Place] = set()
         for undo in starts:
-            async for page in snapshot.changes(undo.id[0], commits.last, snapshot.revision):
-                await self._work.turn()
-                self._work.take(_STEP_BYTES * len(page))
-                found.update([(undo.id[0], change.key) for change in page])
+            async for change in commits.changes_between(undo.id[0], commits.last, newest):
+                self._work.take(_STEP_BYTES)
+                found.add((undo.id[0], change.key))
         return found
 
     # ── deciding ──────────────────────────────────────────────────────────────────────────────────────────────
@@ -155,10 +155,8 @@ class Renames:
         if plan is None:
             return unchanged
         if not all(self.tables[storage].may_write(key) for storage, key in line.places.values()):
-            storage, key = next(
-                place for one, place in line.places.items() if self.tables[place[0]].may_write(place[1])
-            )
-            self._skip(plan, (storage, key), "it was deleted later")  # the user must not learn where it went
+            known = next(place for place in line.places.values() if self.tables[place[0]].may_write(place[1]))
+            self._skip(plan, known, "it was deleted later")  # the user must not learn where it went
             return unchanged
         start = line.places[max([one for one in line.places if one < plan.trail[0].revision])]
         moves = [one for one in _moves(line) if one >= plan.trail[0].revision and one not in plan.rewound]
@@ -311,9 +309,8 @@ class Renames:
         remark = None
         if placement.merge is not None:
             remark = await undo.report_merge(key, placement.merge, is_written=placement.outcome is not None)
-        undo.write(
-            key, now, outcome._replace(replaces=is_other or (outcome.replaces and now is not None)), remark, facts
-        )
+        replaces = is_other or (outcome.replaces and now is not None)
+        undo.write(key, now, outcome._replace(replaces=replaces), remark, facts)
 
     async def _move_collections(self, placements: list[_Placement]) -> None:
         """Copy each collection to its target before another one overwrites it."""

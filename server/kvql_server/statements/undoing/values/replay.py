@@ -35,7 +35,7 @@ from kvql_server.statements.undoing.values import removals, write_summaries
 from kvql_server.statements.undoing.values.later import Later
 from kvql_server.statements.undoing.values.merge_rules import Rules
 from kvql_server.statements.undoing.values.pair_history import PairHistory
-from kvql_server.statements.undoing.values.pairs import GONE, Outcome, PairMerge, entry_after
+from kvql_server.statements.undoing.values.pairs import GONE, PairMerge, entry_after
 from kvql_server.statements.undoing.values.trails import (
     EXPIRY,
     Episode,
@@ -45,7 +45,7 @@ from kvql_server.statements.undoing.values.trails import (
     is_collection,
     is_same_state,
 )
-from kvql_server.statements.undoing.values.value_merge import Documents
+from kvql_server.statements.undoing.values.value_merge import Documents, Outcome
 
 _ON: Final = pb.RestoreRevisionCommand
 KEEPING: Final = Request(0, Choice(_ON.MERGE))

@@ -29,12 +29,11 @@ class Epochs:
             self._boundaries = {}
             snapshot = commits.transaction.snapshot
             since = min(commits.before, commits.requests.since)
-            async for page in snapshot.history(SYSTEM_NAMESPACE, NAMESPACE, prefix_end(NAMESPACE), since):
-                for key, entry in page:
-                    await commits.call.work.turn()
-                    if type(entry) is not Removed and entry.revision > since:
-                        own = decode_entry(entry, Namespace).identity(key.removeprefix(NAMESPACE))
-                        self._boundaries.setdefault(own, []).append(entry.revision)
+            states = snapshot.history(SYSTEM_NAMESPACE, NAMESPACE, prefix_end(NAMESPACE), since)
+            async for key, entry in commits.work.each(states):
+                if type(entry) is not Removed and entry.revision > since:
+                    own = decode_entry(entry, Namespace).identity(key.removeprefix(NAMESPACE))
+                    self._boundaries.setdefault(own, []).append(entry.revision)
         return sorted(self._boundaries.get(id, []))
 
     async def at(self, id: Id, revision: int) -> tuple[Span, Namespace | None]:

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import AsyncIterator, Container, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Container, Mapping, Sequence
 from copy import copy
 from typing import Any, Final, NamedTuple, TypeAlias, TypeGuard
 
 from kvql_server.collections.layout import SEPARATOR
 from kvql_server.engines.base import MEMBERS as OF_MEMBERS
-from kvql_server.engines.base import Entry, Page, Put, Removed, WholeEntry, members_storage
+from kvql_server.engines.base import Entry, Page, Put, Removed, Summary, WholeEntry, members_storage
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model import write_metadata
 from kvql_server.model.sameness import is_same_value
@@ -182,7 +182,7 @@ class Trails:
         self.newest = commits.transaction.snapshot.revision
         self._whole: Trails | None = None
         self.storage = storage
-        self._work = commits.call.work
+        self._work = commits.work
         self._known: dict[str, list[Step]] = {}
         self._look_ups = 0
         self._scan: AsyncIterator[list[_Group]] | None = None
@@ -271,20 +271,17 @@ class Trails:
 
     async def of_range(self, start: str, end: str | None) -> AsyncIterator[tuple[str, list[Step]]]:
         """Yield the keys of a range in their order, each with its trail."""
-        async for groups in self._groups(start, end):
-            for key, states in groups:
-                yield key, self._steps(states)
+        async for key, states in self._work.each(self._groups(start, end)):
+            yield key, self._steps(states)
 
     async def of_commits(self, commits: Sequence[Step], start: str, end: str) -> AsyncIterator[tuple[str, list[Step]]]:
         """Do the same as ``of_range`` without a scan, given all the commits that have written the range."""
         found: dict[str, list[Step]] = {}
         for revision, time, *_ in commits:
-            async for page in self._commits.transaction.snapshot.changes(self.storage, revision - 1, revision):
-                await self._work.turn()
-                for change in page:
-                    if start <= change.key < end:
-                        self._work.take(pair_bytes(change.key, change.entry and change.entry.value))
-                        found.setdefault(change.key, []).append(Step(revision, time, change.previous, change.entry))
+            async for change in self._commits.changes_between(self.storage, revision - 1, revision):
+                if start <= change.key < end:
+                    self._work.take(pair_bytes(change.key, change.entry and change.entry.value))
+                    found.setdefault(change.key, []).append(Step(revision, time, change.previous, change.entry))
         for key in sorted(found):
             await self._work.turn()
             yield key, found[key]
@@ -365,19 +362,17 @@ class Trails:
         commits = self._commits
         staying = commits.staying.get(self.storage, ())
         sizes = commits.sizes.get(self.storage)
-        revisions = commits.chosen or range(commits.before + 1, commits.last + 1)
         rows, _ = commits.call.engine.size(self.storage)
         look_ups = min(_LOOK_UPS_MIN + rows // _ROWS_PER_LOOK_UP, _LOOK_UPS_MAX)
         if sizes is not None and sum(sizes.values()) <= look_ups:  # a scan would read the whole table
             keys: set[str] = set()
             for revision in sizes:
-                async for changes in commits.transaction.snapshot.changes(self.storage, revision - 1, revision):
-                    keys.update([change.key for change in changes if change.key not in staying])
-            found = {key: await self.of(key) for key in sorted(keys)}
+                keys |= await commits.requests.changed_keys(self.storage, revision)
+            found = {key: await self.of(key) for key in sorted(keys.difference(staying))}
             self._known = found
             yield list(found.items())
             return
-        async for groups in self._groups("", None, revisions):
+        async for groups in self._groups("", None, commits.selected):
             async for piece in self._work.pieces(groups):
                 self._known = {key: self._steps(states) for key, states in piece if key not in staying}
                 yield list(self._known.items())
@@ -402,7 +397,7 @@ class Trails:
         if not self._commits.chosen or not self._commits.has_other_parts:
             return False
         if self._whole is None:
-            self._whole = Trails(self._commits, self.storage, min(self._commits.chosen) - 1)
+            self._whole = Trails(self._commits, self.storage, self._commits.span[0] - 1)
         steps = await self._whole.of(key)
         own = [at for at, step in enumerate(steps) if episode.since < step.revision <= episode.until]
         if not own:
@@ -417,37 +412,25 @@ class Trails:
 
     async def removals(self) -> AsyncIterator[tuple[str, Step]]:
         """Yield the deletions that stay, unless their rows have come back since."""
-        snapshot = self._commits.transaction.snapshot
-        revisions: set[int] = set()
-        async for page in snapshot.commits(self.storage, self.since, snapshot.revision):
-            await self._work.turn()
-            revisions.update([one.revision for one in page if one.deleted and not one.expired])
-        if not (revisions := {revision for revision in revisions if self._commits.stays(revision)}):
-            return
-        async for groups in self._groups("", None, revisions):
-            for key, states in groups:
-                await self._work.turn()
-                gone: list[Step] = []
-                for step in self._steps(states):
-                    last = gone[-1].before if gone else None
-                    if step.after is None and step.revision in revisions:
-                        gone.append(step)
-                    elif step.after is not None and last is not None and is_same_value(step.after.value, last.value):
-                        gone.pop()
-                for step in gone:
-                    yield key, step
+        stays = self._commits.stays
+        deleting = self.written_by(lambda one: one.deleted > 0 and not one.expired and stays(one.revision))
+        async for key, steps in deleting:
+            gone: list[Step] = []
+            for step in steps:
+                last = gone[-1].before if gone else None
+                if step.after is None and not step.is_expiry and stays(step.revision):
+                    gone.append(step)
+                elif step.after is not None and last is not None and is_same_value(step.after.value, last.value):
+                    gone.pop()
+            for step in gone:
+                yield key, step
 
-    async def with_expiries(self) -> AsyncIterator[tuple[str, list[Step]]]:
-        """Yield the keys that have expired or were evicted, with their trails."""
-        snapshot = self._commits.transaction.snapshot
-        revisions: set[int] = set()
-        async for page in snapshot.commits(self.storage, self.since, snapshot.revision):
-            await self._work.turn()
-            revisions.update([one.revision for one in page if one.expired])
-        if revisions:
-            async for groups in self._groups("", None, revisions):
-                for key, states in groups:
-                    yield key, self._steps(states)
+    async def written_by(self, is_sought: Callable[[Summary], bool]) -> AsyncIterator[tuple[str, list[Step]]]:
+        """Yield the keys that the sought commits have written, with their trails."""
+        summaries = self._commits.summaries(self.storage, self.since)
+        if revisions := {one.revision async for one in summaries if is_sought(one)}:
+            async for key, states in self._work.each(self._groups("", None, revisions)):
+                yield key, self._steps(states)
 
     async def arrival(self, key: str, since: int) -> tuple[str, Entry | None] | None:
         """If a row has left its key for another one after a revision, return that key and its first state there."""

@@ -39,15 +39,23 @@ STAYS_CONVERTED: Final = "its column stays converted by USING"
 _NUMERIC: Final = Field("counter", "numeric")
 
 
-class Merged(NamedTuple):
-    """The value that a pair gets. If there is a ``conflict``, it is the one for KEEP LATER or else for DO UPDATE."""
+class Outcome(NamedTuple):
+    """The pair after the undo. With a ``conflict``, it is that of KEEP LATER or MERGE if the statement has one, and
+    else that of DO UPDATE. The mergers in this module leave the expiry time to ``pairs``."""
 
     value: Any
+    expires_at: int | None = None
     conflict: str = ""
+    replaces: bool = False
+    """Whether the key passes from one row to another."""
     columns: Sequence[str] = ()
     """The cells that conflict."""
+    stays: bool = False
+    """Whether KEEP LATER has left an episode as it is, because the whole pair conflicts."""
     other_unit: str = ""
     """A column that has a later value, although the undo takes back a USING that has computed all its values."""
+    is_earlier: bool = False
+    """Whether the last episode that was undone has brought back the row from before it, in the place of any other."""
 
 
 class Span(NamedTuple):
@@ -132,41 +140,41 @@ class Documents:
         """Return whether a pair has the same cells in these columns as before the commits."""
         return not columns
 
-    def later_change(self, after: Entry, now: Entry) -> Merged:
+    def later_change(self, after: Entry, now: Entry) -> Outcome:
         """Describe any difference between the whole value now and after the commits. The result has no value."""
         if is_same_value(after.value, now.value):
-            return Merged(None)
+            return Outcome(None)
         names = [VALUE]
         if cells.is_document(after.value) and cells.is_document(now.value):
             written, current = cells.of_document(after.value), cells.of_document(now.value)
             names = [name for name in written | current if written.get(name) != current.get(name)]
-        return Merged(None, CHANGED_LATER, names)
+        return Outcome(None, conflict=CHANGED_LATER, columns=names)
 
     def checked(self, value: Any, now: Entry | None) -> Any:
         """Return the result of drafts, if it satisfies the constraints."""
         return value
 
-    async def restored(self, before: Entry) -> Merged:
+    async def restored(self, before: Entry) -> Outcome:
         """Return the whole earlier value."""
-        return Merged(before.value)
+        return Outcome(before.value)
 
-    async def kept(self, now: Entry, before: Entry | None) -> Merged:
+    async def kept(self, now: Entry, before: Entry | None) -> Outcome:
         """Return the value of a pair that is not undone. ``before`` is None unless it existed before the commits."""
-        return Merged(now.value)
+        return Outcome(now.value)
 
-    async def merged(self, before: Entry, after: Entry, now: Entry, later: Later) -> Merged:
+    async def merged(self, before: Entry, after: Entry, now: Entry, later: Later) -> Outcome:
         if not self.differ(before, after):
-            return Merged(now.value)
+            return Outcome(now.value)
         return await self._merged_values(Sides(before.value, after.value, now.value), later)
 
-    async def _merged_values(self, values: Sides[Any], later: Later) -> Merged:
+    async def _merged_values(self, values: Sides[Any], later: Later) -> Outcome:
         sides = Sides(*map(cells.as_part, values))
         part, clashes = await paths.merged((), sides, later)
         names = list(map(cells.name_of, clashes))
         conflict = CHANGED_LATER if () in clashes else _changed_later("member", names)
-        return Merged(values.now if part is sides.now else cells.as_value(part), conflict, names)
+        return Outcome(values.now if part is sides.now else cells.as_value(part), conflict=conflict, columns=names)
 
-    async def as_created_later(self, after: Entry, now: Entry, later: Later) -> Merged | None:
+    async def as_created_later(self, after: Entry, now: Entry, later: Later) -> Outcome | None:
         """Return what the later writes alone would have made of a pair that the commits have created, or None."""
         if cells.is_document(now.value):
             is_known = await later.would_create(())
@@ -358,14 +366,14 @@ class Rows(Documents):
         old, current = self._before.cells(before), cells.of_row(now.value)
         return all(old.get(name) == current.get(name) for name in columns)
 
-    def later_change(self, after: Entry, now: Entry) -> Merged:
+    def later_change(self, after: Entry, now: Entry) -> Outcome:
         if after.revision == now.revision:
-            return Merged(None)
+            return Outcome(None)
         written, current = self._after.cells(after), cells.of_row(now.value)
         clashes = [name for name in self._compared if not self._is_as_written(name, written, current)]
         added = [field for field in self._target.fields if field.name not in self._after.fields]
         clashes += [one.name for one in added if is_assigned(self._schema, self._past, one, current.get(one.name))]
-        return Merged(None, _changed_later("column", clashes), clashes)
+        return Outcome(None, conflict=_changed_later("column", clashes), columns=clashes)
 
     def checked(self, value: Any, now: Entry | None) -> Any:
         row = cells.of_row(value)
@@ -385,19 +393,20 @@ class Rows(Documents):
 
     # ── merging ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def restored(self, before: Entry) -> Merged:
+    async def restored(self, before: Entry) -> Outcome:
         if self.is_verbatim:
-            return Merged(self.earlier(before))
+            return Outcome(self.earlier(before))
         old = self._before.cells(before)
         row = {name: self._earlier_cell(name, old) for name in old}
         await self._fill(row, [field for field in self._target.fields if field.name not in self._before.fields])
         clashes = [name for name in self._transformed if row.get(name) is not None]
-        return Merged(self._completed(row, old), _changed_later("the type of column", clashes), clashes)
+        conflict = _changed_later("the type of column", clashes)
+        return Outcome(self._completed(row, old), conflict=conflict, columns=clashes)
 
-    async def kept(self, now: Entry, before: Entry | None) -> Merged:
+    async def kept(self, now: Entry, before: Entry | None) -> Outcome:
         return await self._with(now, {}, None if before is None else self._before.cells(before), [])
 
-    async def merged(self, before: Entry, after: Entry, now: Entry, later: Later) -> Merged:
+    async def merged(self, before: Entry, after: Entry, now: Entry, later: Later) -> Outcome:
         old, written, current = self._before.cells(before), self._after.cells(after), cells.of_row(now.value)
         undone: Cells = {}
         clashes: list[str] = []
@@ -427,7 +436,7 @@ class Rows(Documents):
         merged = await self._with(now, undone, old, changed or clashes)
         return merged._replace(conflict=STAYS_CONVERTED) if clashes and not changed else merged
 
-    async def as_created_later(self, after: Entry, now: Entry, later: Later) -> Merged | None:
+    async def as_created_later(self, after: Entry, now: Entry, later: Later) -> Outcome | None:
         return None  # the history lacks the values that an upsert would have inserted
 
     async def without_counted(self, after: Entry, now: Entry, later: Later) -> Any:
@@ -468,7 +477,7 @@ class Rows(Documents):
     def _earlier_cell(self, name: str, old: Cells) -> Cell:
         return self._retyped[name].before_to_target(old.get(name)) if name in self._retyped else old.get(name)
 
-    async def _with(self, now: Entry, undone: Cells, old: Cells | None, clashes: list[str]) -> Merged:
+    async def _with(self, now: Entry, undone: Cells, old: Cells | None, clashes: list[str]) -> Outcome:
         """Give the present row the ``undone`` cells, and the columns of the target."""
         current = dict.fromkeys(cells.of_document(now.value)) | cells.of_row(now.value)
         row = current | undone
@@ -487,7 +496,7 @@ class Rows(Documents):
         value = now.value
         if row != current or self._revived:
             value = self._completed(row, current, None if self.changes_all else now.value)
-        return Merged(value, _changed_later("column", clashes), clashes, other_unit)
+        return Outcome(value, conflict=_changed_later("column", clashes), columns=clashes, other_unit=other_unit)
 
     async def _fill(self, row: Cells, fields: list[Field]) -> None:
         """Give a row the columns that the table did not have when it was written."""

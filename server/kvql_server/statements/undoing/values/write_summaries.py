@@ -121,67 +121,45 @@ class Effect:
 async def summed(touches: Sequence[Touch], episodes: Sequence[Episode], turn: Pause, *, with_amounts: bool) -> Effect:
     """Sum up the writes to one part, from the oldest on."""
     standing: list[Touch] = []
-    for number, touch in enumerate(await _without_reverted_undos(touches, episodes, turn), 1):
+    undos: list[tuple[Touch, list[Touch]]] = []  # those since the last other write, each with what stood before it
+    for touch in touches:
+        await turn()
         if touch.undone is None:
             standing.append(touch)
-        else:
-            _apply_undo(standing, touch, touch.undone, episodes)
-        if touch.undone is not None or number % 256 == 0:
-            await turn()
+            undos.clear()
+            continue
+        withdrawn = [(undo, earlier) for undo, earlier in undos if touch.undone.covers(undo.revision)]
+        redone = [earlier for undo, earlier in withdrawn if is_same_value(undo.before, touch.after)]
+        undos.append((touch, standing))
+        # after a redo, the original writes count again
+        standing = redone[0] if redone else _with_undo(standing, touch, touch.undone, episodes)
     effect = Effect()
-    for number, (revision, kind, before, after, _) in enumerate(standing, 1):
+    for revision, kind, before, after, _ in standing:
+        await turn()
         effect.kinds[kind] = revision
         if before is not after:
             effect.changed = revision
         if with_amounts and kind is Kind.ADDED:
             effect.amounts[counters.amount(before, after)] = revision
-        if number % 256 == 0:
-            await turn()
     return effect
 
 
-async def _without_reverted_undos(touches: Sequence[Touch], episodes: Sequence[Episode], turn: Pause) -> list[Touch]:
-    """Leave out each undo that the next write has reverted, along with that write, so the original writes count again.
+def _with_undo(standing: list[Touch], touch: Touch, undone: Undone, episodes: Sequence[Episode]) -> list[Touch]:
+    """Add an undo that ``replay`` can't rewind. It cancels the writes that it has reverted.
 
-    Start with the newest write, because a redo can be reverted too.
+    If it has merged a number instead, it is an addition, and so are those writes.
     """
-    found: list[Touch] = []
-    for number, touch in enumerate(reversed(touches), 1):
-        if found and touch.undone is not None and _is_redo(found[-1], touch, episodes):
-            found.pop()
-        else:
-            found.append(touch)
-        if touch.undone is not None or number % 256 == 0:
-            await turn()
-    return found[::-1]
-
-
-def _is_redo(touch: Touch, undo: Touch, episodes: Sequence[Episode]) -> bool:
-    """Return whether a write has reverted exactly what an undo wrote, with no episode between the two."""
-    if touch.undone is None or touch.undone.revisions.start != undo.revision or not touch.undone.covers(undo.revision):
-        return False
-    if not (is_same_value(undo.after, touch.before) and is_same_value(undo.before, touch.after)):
-        return False
-    return not any(undo.revision <= one.until < touch.revision for one in episodes)
-
-
-def _apply_undo(standing: list[Touch], touch: Touch, undone: Undone, episodes: Sequence[Episode]) -> None:
-    """An undo cancels the writes that it has taken back. If it has merged a number instead, it is an addition."""
+    covered = [one for one in standing if undone.covers(one.revision)]
+    if covered and is_same_value(covered[0].before, touch.after):
+        return standing[: standing.index(covered[0])]
+    # What it has subtracted must not be subtracted again. An episode with ``reverted_fields`` is what it has left.
     revisions = undone.revisions
-    covered = [at for at, one in enumerate(standing) if undone.covers(one.revision)]
-    if covered and is_same_value(standing[covered[0]].before, touch.after):
-        del standing[covered[0] :]
-        return
-    # what an undo has subtracted already must not be subtracted again
-    overlapping = [one for one in episodes if one.since < revisions.stop - 1 and revisions.start <= one.until]
-    # an episode with ``reverted_fields`` consists of exactly what that undo left in place
-    is_repeated = any(
-        not one.reverted_fields and any(map(undone.covers, range(one.since + 1, one.until + 1))) for one in overlapping
-    )
-    is_unclear = not undone.is_whole and any(standing[at].kind is not Kind.ADDED for at in covered)
+    spans = [(one.since + 1, one.until + 1) for one in episodes if not one.reverted_fields]
+    overlaps = [range(max(start, revisions.start), min(stop, revisions.stop)) for start, stop in spans]
+    is_repeated = any(undone.covers(revision) for overlap in overlaps for revision in overlap)
+    is_unclear = not undone.is_whole and any(one.kind is not Kind.ADDED for one in covered)
     kind = Kind.ADDED
     if is_repeated or is_unclear or undone.overwrites or counters.amount(touch.before, touch.after) is None:
         kind = Kind.COMPUTED
-    for at in covered:
-        standing[at] = standing[at]._replace(kind=kind)
-    standing.append(touch._replace(kind=kind))
+    earlier = [one._replace(kind=kind) if undone.covers(one.revision) else one for one in standing]
+    return [*earlier, touch._replace(kind=kind)]
