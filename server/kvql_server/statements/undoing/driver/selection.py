@@ -394,6 +394,9 @@ def _defines(commit: Commit) -> bool:
     """Return whether a commit that has written the catalog needs a part whose definitions go back."""
     if not commit.changes or any("definition" in one for one in commit.changes.values()):
         return True
+    # a USING that keeps the type changes no definition, but goes back as if it did
+    if any(change.revision == commit.revision for table in commit.tables for change in table.record.changes):
+        return True
     # a REFRESH goes back as a whole, together with the record that identifies it
     return any(table.record.materialized for table in commit.tables)
 
