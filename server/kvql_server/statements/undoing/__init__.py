@@ -12,6 +12,8 @@ the steps therefore can't matter::
 - Each commit keeps the ON CONFLICT choice of its newest request. Writes made after that request are always kept.
 - Undoing an undo withdraws its request.
 - A row keeps its identity when it is renamed, and when an undo brings it back.
+- An undo that can't be merged again, such as one by an older release, is an ordinary write. What it has reverted
+  counts as undone, and is never reverted again.
 
 To take a change out of a row, the undo makes a three-way merge of the row *before* the change, *after* it, and *now*.
 Definitions are merged in the same way. The result is the *target*.

@@ -251,3 +251,44 @@ def test_undoing_a_redo_with_a_constraint_repairs_a_row_that_the_redo_did_not_wr
     assert counters(store) == [1000]
     undo(store, redo)
     assert store.state() == before
+
+
+@pytest.mark.parametrize("clause", ["", MERGE])
+@pytest.mark.parametrize("has_other_undo", [False, True])
+@pytest.mark.parametrize(
+    ("constraint", "mistake"),
+    [
+        ("ADD CONSTRAINT c CHECK (n > 0)", "DROP CONSTRAINT c; UPDATE t SET n = n - 2000 WHERE id = 1"),
+        ("ADD CONSTRAINT c UNIQUE (n)", "DROP CONSTRAINT c; UPDATE t SET n = n + 1000 WHERE id = 1"),
+        ("ALTER n SET NOT NULL", "ALTER n DROP NOT NULL; UPDATE t SET n = NULL WHERE id = 1"),
+    ],
+)
+def test_a_constraint_comes_back_although_the_first_undo_had_to_skip_a_row(
+    store: Store, constraint: str, mistake: str, has_other_undo: bool, clause: str
+) -> None:
+    store(f"UPDATE t SET n = 2000 WHERE id = 2; INSERT INTO t VALUES (3, 3000); ALTER TABLE t {constraint}")
+    definition = store("SHOW CREATE TABLE t")
+    original = commit(store, f"BEGIN; ALTER TABLE t {mistake}; DELETE FROM t WHERE id = 3; COMMIT")
+    reload = commit(store, "INSERT INTO t VALUES (3, 7)")
+    redo = undo(store, undo(store, original))
+    if has_other_undo:
+        undo(store, reload)
+    notices = store.first.result(f"RESTORE REVISION {redo} {clause}").notices
+    assert not [notice for notice in notices if "conflict skipped: t:" in notice.message]
+    assert store("SHOW CREATE TABLE t") == definition
+    assert counters(store) == [1000, 2000, 3000 if has_other_undo else 7]
+
+
+def test_a_using_that_keeps_the_type_goes_back_with_a_gap_in_the_selection(store: Store) -> None:
+    using = commit(store, "ALTER TABLE t ALTER n TYPE int USING n * 100")
+    store("PUT other 1")
+    undo(store, using, commit(store, "INSERT INTO t VALUES (3, 3)"))
+    assert counters(store) == [1000, 1000]
+
+
+def test_a_redone_using_goes_back_although_the_first_undo_had_to_skip_a_row(store: Store) -> None:
+    store("ALTER TABLE t ADD note text")
+    using = commit(store, "BEGIN; ALTER TABLE t ALTER n TYPE int USING n * 100; UPDATE t SET note = 'a'; COMMIT")
+    store("UPDATE t SET note = 'b' WHERE id = 2")
+    undo(store, undo(store, undo(store, using)))
+    assert store("SELECT n, note FROM t") == [(1000, None), (1000, "b")]

@@ -80,6 +80,8 @@ class Commits:
         self.has_undo = False
         """Whether one of the commits is itself an undo with a record."""
         self.has_other_parts = False
+        self.is_only_definer = False
+        """Whether this part changes definitions, and all other parts change only rows."""
         self.follows_writes = bool(transaction.writes)
         """Whether the transaction has written before the statement."""
         self.open_lines = transaction.writes.statements if self.follows_writes else ""
@@ -118,6 +120,10 @@ class Commits:
     def lacks_definitions(self) -> bool:
         """Whether the commits are older than the history of definitions, which stores before format 11 did not have."""
         return self._defined_from > self.before
+
+    @property
+    def changes_definitions(self) -> bool:
+        return self.catalogs.before.live != self.catalogs.after.live
 
     async def read_catalogs(self) -> None:
         """Read the definitions before and after the commits. Raise 22023 for revisions that do not exist."""

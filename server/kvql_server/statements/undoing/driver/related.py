@@ -54,12 +54,11 @@ async def find(commits: Commits, own: set[int], storages: set[str]) -> Earlier:
         if requests.undos[requests.standing[revision].undo].is_repeatable or requests.left[revision] & related:
             left.add(revision)
     revisited: set[int] = set()
-    before, after, _ = commits.catalogs
     for undo in withdrawn if undos else ():
         reached = requests.reached_by(undo)
         originals = reached - requests.undos.keys() - own
-        # A constraint or a USING must go back together with its rows, but revisited commits are merged in a later part.
-        has_definitions = undo in commits.definers and before.live != after.live
+        # NOT NULL or a USING must go back together with its rows, but revisited commits are merged in a later part.
+        has_definitions = undo in commits.definers and commits.changes_definitions
         if not (has_definitions and (undos <= reached or await _is_full_redo(commits, undo, originals))):
             revisited |= originals
     skipped = {one for undo in undos for revisions in requests.undos[undo].skipped.values() for one in revisions}

@@ -154,6 +154,9 @@ class Undo:
             parts.append(PartUndo(self._schema, commits))
             for need in await parts[-1].prepare():
                 needs[need.relation.id] = max(need, needs.get(need.relation.id, need), key=lambda one: one.right)
+        definers = [one.commits for one in parts if one.commits.changes_definitions]
+        if len(definers) == 1:
+            definers[0].is_only_definer = True
         return _Pass(parts[0], [part.commits for part in parts], list(needs.values())) if parts else None
 
     def _commits_of(self, part: Part, chosen: Collection[int] | None) -> Commits:
@@ -227,8 +230,11 @@ class Undo:
         merged = await self._with_earlier(own, earlier.revisited, is_needed=True) or own
         if earlier.left or earlier.unsettled:
             if not commits.skips:  # only the conflicts of the statement's own commits can fail it
-                with commits.requests.ignoring(earlier.unsettled):
-                    self._check_result(await self._run_parts(merged))
+                if commits.changes_definitions:  # a restored constraint may need the rows of the unsettled commits
+                    self._check_result(await self._run_parts(own))
+                else:
+                    with commits.requests.ignoring(earlier.unsettled):
+                        self._check_result(await self._run_parts(merged))
                 await own.newest.take_back(mark, has_older=True)
             has_definitions = any(SYSTEM_NAMESPACE in commits.requests.left[one] for one in earlier.left)
             wanted = earlier.revisited | earlier.left
@@ -253,6 +259,9 @@ class Undo:
         self.commits.revisited = others - requests.standing.keys()
         retried = {one for one in requests.left.keys() | requests.revived.keys() if one in requests.standing}
         only_rows = (others - retried) | (retried & requests.with_undone_definitions(own.chosen))
+        # withdrawing a redo takes back the definitions that it has brought back
+        redone = retried - requests.standing_at(requests.uncommitted).keys()
+        only_rows |= {one for one in redone if SYSTEM_NAMESPACE not in requests.left.get(one, ())}
         await selection.divide((), only_rows | (others if is_needed else set()))
         try:
             return await self._prepare_parts(selection, skips=not is_needed)
@@ -354,6 +363,7 @@ class Undo:
                 transaction.statement_writes.clear()
             commits = self._commits_of(Part(prepared.before + 1, prepared.last, prepared.is_mixed), prepared.chosen)
             commits.has_other_parts = True
+            commits.is_only_definer = prepared.is_only_definer
             commits.skips = prepared.skips
             undo = PartUndo(self._schema, commits)
             await undo.prepare()

@@ -232,7 +232,10 @@ class Planner:
         """Return whether this part of the statement reverts a requested change."""
         commits = self._commits
         revision = step.revision
-        if request.undo == self._requests.own or commits.is_chosen(revision):
+        # A restored constraint is checked in its own part, so earlier requests can't wait for an older one. That part
+        # rewinds this write, and so doesn't revert them twice.
+        is_urgent = commits.is_only_definer and self._can_rewind(self._requests.uncommitted)
+        if request.undo == self._requests.own or (commits.is_chosen(revision) and not is_urgent):
             # an older part follows, and the writes of a newer part stay unless they are rewound
             return commits.before < revision and (revision <= commits.last or not is_written)
         if self._table.storage in self._requests.undos[request.undo].dropped:
