@@ -34,7 +34,7 @@ _DROPPED: Final = "d"
 _UNTOUCHED: Final = "u"
 _COLUMN: Final = "c"
 _FIELD: Final = "f"
-_CACHED_COMMITS_MAX: Final = 100
+_CACHED_COMMITS_MAX: Final = 25
 _ONLY_UNDOS: Final = re.compile(r"[^\n]*(?:\n[^\n]*\t(?:[a-z]+ #[\d.]+|-|- \[|- %[^\t\n]*))+")
 """Matches lines whose facts are the range of an undo, nothing, the mark of a transaction, or a record."""
 
@@ -143,7 +143,7 @@ def shared_record(lines: str) -> UndoRecord | None:
     return _small_record(lines) or of_commit(lines)
 
 
-@lru_cache(maxsize=2048)
+@lru_cache(maxsize=8192)
 def _small_record(lines: str) -> UndoRecord | None:
     record = of_commit(lines)
     return record if record and len(record.mentioned) <= _CACHED_COMMITS_MAX else None
