@@ -207,7 +207,10 @@ def _hashes(items: Iterable[Hashable]) -> frozenset[int]:
 
 
 def _likeness(lost: Item, arrival: Item) -> int:
-    """Return how much two items share, or 0 if the arrival is not a copy of the lost one."""
+    """Return how much two items share, or 0 if the arrival is not a copy of the lost one.
+
+    If the same commits removed the original, more than half of its values are enough. Otherwise a copy must have all.
+    """
     if 0 < lost.removed_at <= arrival.since:
         return 0
     found = arrival.keys | arrival.values

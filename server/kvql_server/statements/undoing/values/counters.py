@@ -106,7 +106,7 @@ def added(before: Any, after: Any) -> Decimal | None:
 
 
 def taken_back(before: Any, after: Any, now: Any) -> Decimal | None:
-    """Return the number in ``now`` without what was added from ``before`` to ``after``."""
+    """Return the number in ``now`` without what was added from ``before`` to ``after``, or None for a NULL."""
     return difference(number_of(now), added(before, after))
 
 

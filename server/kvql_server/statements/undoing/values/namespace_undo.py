@@ -225,7 +225,10 @@ class PairUndo:
         return self.is_held or (self.id, key) in self._report.withdrawn
 
     async def _columns_cast_later(self, now: Namespace) -> list[str]:
-        """Return the columns that a USING with lossy casts has converted after an undone commit."""
+        """Return the columns that a USING with lossy casts has converted after an undone commit.
+
+        Restored values are cast directly to the new type. An ALTER that changed no value or storage type isn't found.
+        """
         if not any(change.has_lossy_casts for change in now.changes):
             return []
         commits = self._commits

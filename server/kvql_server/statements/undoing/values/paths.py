@@ -1,7 +1,8 @@
 """Merge one *part* of a value: a pair, a collection's member, a column, or a field or item at any depth.
 
 This has the table in ``docs/reference/undo.md``. A part is None where it is absent. JSON is kept as its text, so no
-digit changes. A result that goes back or stays is the very object that was passed in.
+digit changes, and saving 23.10 as 23.1 counts as a change. A result that goes back or stays is the very object that was
+passed in.
 """
 
 from __future__ import annotations
