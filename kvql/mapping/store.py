@@ -10,11 +10,13 @@ from __future__ import annotations
 
 import inspect
 import os
+import sys
 import threading
 import weakref
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, MutableMapping, ValuesView
 from contextlib import contextmanager
 from datetime import timedelta
+from functools import cache, partial
 from operator import attrgetter
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, Self, TypeVar, Unpack, overload
@@ -33,6 +35,7 @@ from kvql.mapping.values import MISSING, Coder, K, V, checked_namespace, checked
 from kvql.pool import ConnectionPool
 from kvql.replica.one_state import Listed, Listing, Place, calling_place
 from kvql.replica.options import MAX_BYTES, Options, checked_options
+from kvql.support.imports import load
 from kvql.transport.target import MEMORY, parse_target
 from kvql.values import Json
 
@@ -49,6 +52,8 @@ _unchanged: Final = unchanged
 """The pickled stores of earlier releases contain this name."""
 _DIRECT: Final = (0, 0.0, 0)
 """The result of ``Replica.state`` for a store that reads from the server."""
+_lost_changes: Final = cache(partial(load, "kvql.mapping.lost_changes"))
+"""Returns this module, which a program only needs once it reads a document."""
 
 
 @overload
@@ -471,7 +476,11 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         stored = self._stored(text)
         if stored is MISSING:
             raise KeyError(key)
-        return self._value_for(text, stored) if self._value_encoding else self._decode(stored)
+        value = self._value_for(text, stored) if self._value_encoding else self._decode(stored)
+        # a pickle or a decoder's result can stand for something outside the store, which a change would reach
+        if type(stored) is Json or (type(stored) in (dict, list) and type(value) is type(stored)):
+            _lost_changes().refuse_lost_change(sys._getframe(1), value)
+        return value
 
     def _stored(self, key: str) -> Any:
         if self._is_plain and (rows := self._kvql_backend.read_directly(key)) is not None:
