@@ -76,6 +76,7 @@ def test_an_explicit_read_returns_the_value(run: Run, statement: str) -> None:
         "SHOW DIFF FROM plain TO main",
         f"BEGIN; UPSERT db {MARK}-next; SHOW DIFF TRANSACTION; ROLLBACK",
         f"BEGIN; USE lists; PUSH tokens {MARK}-3; SHOW DIFF TRANSACTION; ROLLBACK",
+        "BEGIN; INSERT INTO plain SELECT key, value FROM main; SHOW DIFF TRANSACTION; ROLLBACK",
         "DESCRIBE main",
         f"DRY RUN UPSERT db {MARK}-next",
         "DRY RUN DELETE FROM main",

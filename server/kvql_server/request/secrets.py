@@ -16,6 +16,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.errors import Error, Reason
 from kvql.language.names import listed
+from kvql.protocol.commands import COMMANDS
 from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import quote
@@ -107,6 +108,8 @@ def censor_result(transaction: Transaction, call: Call, result: Result) -> None:
         rows.censor = partial(censor, used)
     if command not in _WITHOUT_VALUES and command not in _WITH_OWN_NOTICES:
         _censor_notices(used, result)
+        if COMMANDS[command or ""].writes:
+            transaction.names.beside_secrets |= frozenset(transaction.names.opened)
     if call.request.mode == pb.MODE_DRY_RUN:
         _censor_preview(used, result)
 
