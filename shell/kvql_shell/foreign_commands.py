@@ -10,6 +10,7 @@ from typing import Final
 
 from kvql import ast
 from kvql.files.formats import is_named_like_data, of_settings
+from kvql.language.names import sql_table
 from kvql.printer.words import word
 from kvql.values import quote
 from kvql_shell.command_line import CommandLine
@@ -94,7 +95,8 @@ def _for_files(name: str, operands: list[str], line: CommandLine) -> str | None:
     match name:
         case "export" | "dump" | "save":
             is_file = is_file_name(first)
-            return f"use {export(line, first if is_file else 'data.json', '' if is_file else first)}"
+            command = export(line, first if is_file else "data.json", "" if is_file else first)
+            return f"to write the namespace {line.namespace} to a file, use {command}"
         case "import" | "load":
             return f"use {merging_import(line, first.removeprefix('@') or 'data.json')}"
         case "restore" if os.path.isfile(first):
@@ -102,6 +104,9 @@ def _for_files(name: str, operands: list[str], line: CommandLine) -> str | None:
         case "backup":
             folder = line.shown_target if line.is_folder else "STORE_FOLDER"
             return f"use kvql-server backup {folder} {shlex.quote(first or 'DESTINATION')}"
+        case "diff" | "compare" if len(operands) == 2 and all(map(str.isidentifier, operands)):
+            old, new = map(sql_table, operands)
+            return f"to compare two namespaces, use {line.running(f'SHOW DIFF FROM {old} TO {new}')}"
         case "diff" | "compare" if first:
             other = CommandLine(first).shown_target
             return f"to see how {other} differs, use kvql copy {other} {line.shown_target} --replace --dry-run"

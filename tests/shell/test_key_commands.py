@@ -151,6 +151,7 @@ def suggested(line: str) -> list[str]:
         ("namespaces", "main"),
         ("user list", "administrator"),
         ("diff", "INSERT"),
+        ("diff main main", ""),
         ("export --format yaml", "other: 2"),
         ("delete missing --force", ""),
     ],
@@ -316,7 +317,9 @@ def test_a_command_may_come_before_its_target(capfd: pytest.CaptureFixture[str])
 def test_a_copy_never_makes_a_folder_with_the_name_of_a_file(name: str, capfd: pytest.CaptureFixture[str]) -> None:
     assert main(["copy", "./s", name, "--prefix", "db", "--create"]) == 1
     assert not os.path.exists(name)
-    assert main(shlex.split(capfd.readouterr().err.partition(" use kvql ")[2])) == 0
+    said = capfd.readouterr().err
+    assert "kvql copy --all" in said and "only main" in said
+    assert main(shlex.split(said.partition(" use kvql ")[2])) == 0
     assert "pw" in Path(name).read_text() and "other" not in Path(name).read_text()
 
 

@@ -84,8 +84,12 @@ def _refuse_file_target(options: Arguments) -> None:
     is_file = target == "-" or foreign_commands.is_file_name(target)
     if is_path and is_file and not os.path.isdir(os.path.expanduser(target)):
         path, form = ("/dev/stdout", "json") if target == "-" else (target, "")
-        command = foreign_commands.export(CommandLine(options.source), path, options.prefix, form)
-        raise Misuse(f"kvql copy writes to stores, not to files; to write {path}, use {command}")
+        line = CommandLine(options.source)
+        command = foreign_commands.export(line, path, options.prefix, form)
+        whole = f"all namespaces go to a folder with kvql copy --all --create {line.shown_target} ./backup"
+        raise Misuse(
+            f"kvql copy writes to stores, not to files; {whole}; to write only {line.namespace} to {path}, use {command}"
+        )
 
 
 def run(named: config.Target, access: Access, options: Arguments, settings: config.Config, output: Output) -> int:
