@@ -192,15 +192,18 @@ class Database(Protocol):
     async def write(self, pairs: Sequence[Pair], history: Sequence[Replaced]) -> None:
         """Insert the history, and write each pair unless its document is newer."""
 
-    async def rewrite(self, pairs: Sequence[Pair]) -> int:
-        """Replace the values of the documents that still have these revisions. Return how many have changed."""
+    async def rewrite(self, pairs: Sequence[tuple[bytes, Pair]]) -> int:
+        """Replace each document that still has the state given with its pair. Return how many were replaced.
 
-    async def rewrite_history(self, history: Sequence[Replaced]) -> None:
-        """Replace these states. Insert those that are missing, so that a later ``write`` cannot add them, unless
-        ``seal`` already prevents that."""
+        All rewrites are compare-and-swap operations, because several servers may be erasing different values from the
+        same document. If one fails, read the document again. A stale copy would bring erased values back."""
 
-    async def rewrite_record(self, record: Record) -> None:
-        """Replace the values in a record of the log, unless it was deleted, or a later PURGE has rewritten it."""
+    async def rewrite_history(self, history: Sequence[tuple[bytes, Replaced]]) -> int:
+        """Do the same as ``rewrite`` for replaced states."""
+
+    async def rewrite_record(self, record: Record) -> bool:
+        """Replace a record of the log if it still has the same ``edits``, and add one to that count. Return whether it
+        was replaced."""
 
     async def seal(self, revision: int) -> None:
         """Make MongoDB refuse new documents in ``pairs`` and ``history`` for the changes up to a revision. Otherwise a

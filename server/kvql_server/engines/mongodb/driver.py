@@ -357,24 +357,28 @@ class Driver:
         updates = [{"q": {"_id": one["_id"], "r": {"$lt": one["r"]}}, "u": one, "upsert": upsert} for one in documents]
         return await self._change({"update": "pairs", "updates": updates})
 
-    async def rewrite(self, pairs: Sequence[Pair]) -> int:
+    async def rewrite(self, pairs: Sequence[tuple[bytes, Pair]]) -> int:
+        return await self._swap("pairs", [(old, _document(pair)) for old, pair in pairs])
+
+    async def rewrite_history(self, history: Sequence[tuple[bytes, Replaced]]) -> int:
+        return await self._swap("history", [(old, _history_document(new)) for old, new in history])
+
+    async def _swap(self, name: str, changes: list[tuple[bytes, Document]]) -> int:
+        """Replace the documents that still have the old states, and return their number."""
+        documents = {document["_id"]: document for _, document in changes}
         count = 0
-        for some in _portions(list(map(_document, pairs))):
-            updates = [{"q": {"_id": one["_id"], "r": one["r"]}, "u": one} for one in some]
-            count += (await self._write({"update": "pairs", "updates": updates}))["nModified"]
+        for some in _portions([{"_id": document["_id"], "e": old} for old, document in changes], copies=4):
+            updates = [{"q": same, "u": documents[same["_id"]]} for same in some]
+            count += (await self._write({"update": name, "updates": updates}))["n"]
         return count
 
-    async def rewrite_history(self, history: Sequence[Replaced]) -> None:
-        for some in _portions(list(map(_history_document, history))):
-            updates = [{"q": {"_id": one["_id"]}, "u": one, "upsert": True} for one in some]
-            reply = await self._write({"update": "history", "updates": updates})
-            if any(one["code"] == _DUPLICATE for one in reply.get("writeErrors", ())):
-                raise Silent("another server inserted the same history records concurrently")
-
-    async def rewrite_record(self, record: Record) -> None:
-        same = {"_id": record.slot, "t": record.time, "w": {"$not": {"$gt": record.rewritten}}}
-        update = {"q": same, "u": {"$set": {"b": encode(record), "w": record.rewritten}}}
-        await self._change({"update": "log", "updates": [update]})
+    async def rewrite_record(self, record: Record) -> bool:
+        # A record can be too large to send twice, so this compares a counter. None matches a missing field.
+        same = {"_id": record.slot, "t": record.time, "w": record.edits or None}
+        edited = replace(record, edits=record.edits + 1)
+        update = {"q": same, "u": {"$set": {"b": encode(edited), "w": edited.edits}}}
+        reply = await self._write({"update": "log", "updates": [update]})
+        return bool(reply["n"])
 
     async def seal(self, revision: int) -> None:
         with pymongo.timeout(_LONG_CALL_S):
@@ -525,11 +529,11 @@ def _history_document(old: Replaced) -> Document:
     return {"_id": _in_history(old.place, old.until), "r": old.revision, "u": old.until, "e": old.state}
 
 
-def _portions(documents: list[Document]) -> Iterator[list[Document]]:
-    """Split documents into lists that fit into one command."""
+def _portions(documents: list[Document], copies: int = 2) -> Iterator[list[Document]]:
+    """Split documents into lists that fit into one command, where each state may take ``copies`` times its size."""
     start = size = 0
     for at, document in enumerate(documents):
-        more = 2 * len(document["e"]) + 8 * len(document["_id"])  # the copied fields, and the filter of an update
+        more = copies * len(document["e"]) + 8 * len(document["_id"])  # the copied fields, and the filter of an update
         if at > start and (at - start == _WRITES_MAX or size + more > _WRITE_BYTES):
             yield documents[start:at]
             start, size = at, 0

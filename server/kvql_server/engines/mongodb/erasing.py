@@ -35,16 +35,18 @@ async def erase(log: Log, purge: Purge) -> None:
     slot = 0
     while slot <= purge.slot:
         found, _ = await patiently(database.records, slot)
-        await _erase_records(log, purge, [record for record in found if record.slot <= purge.slot])
-        slot = found[-1].slot + 1
+        if await _erase_records(log, purge, [record for record in found if record.slot <= purge.slot]):
+            slot = found[-1].slot + 1
 
 
 def _is_purged(purge: Purge, storages: Iterable[str]) -> bool:
     return any(storage.partition(HIDDEN)[0] in purge.by_storage for storage in storages)
 
 
-async def _erase_records(log: Log, purge: Purge, records: list[Record]) -> None:
-    """Rewrite these records. First erase the index entries that they list, because nothing else names these."""
+async def _erase_records(log: Log, purge: Purge, records: list[Record]) -> bool:
+    """Rewrite these records. First erase the index entries that they list, because nothing else names these.
+
+    Return False if another server has changed one of the records, so that they must be read again."""
     horizon = log.window.head.horizon
     entries: set[str] = set()
     rewritten = []
@@ -65,28 +67,37 @@ async def _erase_records(log: Log, purge: Purge, records: list[Record]) -> None:
             rewritten.append(replace(record, groups=groups, rewritten=purge.last))
     await _erase_states(log, purge, entries)
     for record in rewritten:
-        await log.change(log.database.rewrite_record, record)
+        if not await log.change(log.database.rewrite_record, record):
+            return False
+    return True
 
 
 async def _erase_states(log: Log, purge: Purge, places: Iterable[str]) -> None:
-    """Erase the marked states of some places in ``history`` and ``pairs``.
-
-    A removal is deleted, and with it the key, unless an earlier row of the same key stays in the history."""
+    """Erase the marked states of some places in ``history`` and ``pairs``."""
     ordered = sorted(places)
     for at in range(0, len(ordered), _PLACES_PER_CALL):
         some = ordered[at : at + _PLACES_PER_CALL]
         with_history = await _erase_history(log, purge, some)
+        await _erase_pairs(log, purge, some, with_history)
+
+
+async def _erase_pairs(log: Log, purge: Purge, places: list[str], with_history: set[str]) -> None:
+    """Erase the marked states of some places in ``pairs``.
+
+    A removal is deleted, and with it the key, unless an earlier row of the same key stays in the history."""
+    while True:
         deleted = []
         changed = []
-        for place, data in (await patiently(log.database.get, some)).items():
+        for place, data in (await patiently(log.database.get, places)).items():
             state = state_of(data)
             clean = kept(purge.by_place[place], state) if place in purge.by_place else state
             if type(clean) is Removed and state.revision <= purge.last and place not in with_history:
                 deleted.append((place, state.revision))
             elif clean != state:
-                changed.append(pair_of(place, clean, is_new=False))
+                changed.append((data, pair_of(place, clean, is_new=False)))
         await log.change(log.database.remove, deleted, ())
-        await log.change(log.database.rewrite, changed)
+        if await log.change(log.database.rewrite, changed) == len(changed):
+            return
 
 
 async def _erase_history(log: Log, purge: Purge, places: list[str]) -> set[str]:
@@ -96,19 +107,22 @@ async def _erase_history(log: Log, purge: Purge, places: list[str]) -> set[str]:
     while found := await patiently(log.database.history_of, places, after):
         deleted: list[Replaced] = []
         changed = []
+        remaining: set[str] = set()
         for old in found:
             state = state_of(old.state)
             erasure = purge.by_place.get(old.place)
             clean = state if erasure is None else kept(erasure, state)
             # No snapshot from before the purge uses an index, so the earlier entries can all go.
             is_old_entry = erasure is None and old.until <= purge.last
-            if is_old_entry or (type(clean) is Removed and old.place not in with_history):
+            follows_row = old.place in with_history or old.place in remaining
+            if is_old_entry or (type(clean) is Removed and not follows_row):
                 deleted.append(old)
                 continue
-            with_history.add(old.place)
+            remaining.add(old.place)
             if clean != state:
-                changed.append(old._replace(state=encode(packed(clean))))
+                changed.append((old.state, old._replace(state=encode(packed(clean)))))
         await log.change(log.database.remove, (), deleted)
-        await log.change(log.database.rewrite_history, changed)
-        after = found[-1].place, found[-1].until
+        if await log.change(log.database.rewrite_history, changed) == len(changed):  # otherwise read the page again
+            with_history |= remaining
+            after = found[-1].place, found[-1].until
     return with_history

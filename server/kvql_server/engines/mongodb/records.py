@@ -91,6 +91,8 @@ class Record(msgspec.Struct, array_like=True, gc=False):
     """The states that any PURGE up to this revision has marked are gone from the database."""
     rewritten: int = 0
     """If PURGE has rewritten this record: the ``last`` revision of the record of the latest such PURGE."""
+    edits: int = 0
+    """How many times this record has been rewritten, by PURGE or to erase dropped columns."""
 
 
 class Checkpoint(msgspec.Struct, array_like=True):

@@ -50,11 +50,14 @@ async def scrub(log: Log, storage: str, scrubs: Sequence[Scrub]) -> AsyncIterato
                 continue
             value = stripped(scrubs, state.value, state.revision)
             if value is not state.value:
-                pairs.append(pair_of(place, replace(state, value=value), is_new=False))
+                pairs.append((data, pair_of(place, replace(state, value=value), is_new=False)))
                 if state.revision >= cleared:
                     freed += value_bytes(state.value) - value_bytes(value)
-        if pairs:  # a writer or another server may be faster for some of them
-            yield freed * await log.change(log.database.rewrite, pairs) // len(pairs)
+        if pairs:
+            count = await log.change(log.database.rewrite, pairs)
+            yield freed * count // len(pairs)
+            if count < len(pairs):  # a writer or another server has changed some of them, so read the page again
+                continue
         if not more:
             return
         low = max(found) + "\0"
@@ -65,24 +68,48 @@ async def scrub_copies(log: Log, storage: str, scrubs: Sequence[Scrub], horizon:
     await log.current()
     until = log.window.head.last
     after = horizon - 1  # the record of the horizon itself is not deleted
-    strip = partial(stripped, scrubs)
-    dropped = max(one.revision for one in scrubs)
     while True:
         found, more = await patiently(log.database.records_of, storage, after, until)
         for record in found:
             await asyncio.sleep(0)
-            clean = replace(record, groups=[edited(one.group, one.base, storage, strip) for one in logged(record)])
-            if clean == record:
-                continue
-            # the history comes first, because a repeat after a crash skips the records that are clean
-            history = _replaced(clean, storage, dropped) if record.last > horizon else []
-            for at in range(0, len(history), _ROWS):
-                await log.change(log.database.rewrite_history, history[at : at + _ROWS])
-            if len(encode(clean)) <= _DOCUMENT_BYTES:
-                await log.change(log.database.rewrite_record, clean)
+            if not await _scrub_record(log, record, storage, scrubs, horizon):
+                more = True
+                break
+            after = record.last
         if not more:
             return
-        after = found[-1].last
+
+
+async def _scrub_record(log: Log, record: Record, storage: str, scrubs: Sequence[Scrub], horizon: int) -> bool:
+    """Rewrite a record and its history. Return False if another server has changed the record since it was read."""
+    strip = partial(stripped, scrubs)
+    clean = replace(record, groups=[edited(one.group, one.base, storage, strip) for one in logged(record)])
+    if clean == record:
+        return True
+    # the history comes first, because a repeat after a crash skips the records that are clean
+    history = _replaced(clean, storage, max(one.revision for one in scrubs)) if record.last > horizon else []
+    for at in range(0, len(history), _ROWS):
+        some = history[at : at + _ROWS]
+        # If the record isn't applied yet, this keeps its server from inserting the original rows later.
+        await log.change(log.database.write, (), some)
+        await _scrub_history(log, sorted({old.place for old in some}), scrubs)
+    return len(encode(clean)) > _DOCUMENT_BYTES or await log.change(log.database.rewrite_record, clean)
+
+
+async def _scrub_history(log: Log, places: list[str], scrubs: Sequence[Scrub]) -> None:
+    """Rewrite the stored history of some places. A PURGE may already have erased values that the log still has."""
+    after = ("", 0)
+    while found := await patiently(log.database.history_of, places, after):
+        changed = []
+        for old in found:
+            state = state_of(old.state)
+            if type(state) is not WholeEntry:
+                continue
+            value = stripped(scrubs, state.value, state.revision)
+            if value is not state.value:
+                changed.append((old.state, old._replace(state=encode(packed(replace(state, value=value))))))
+        if await log.change(log.database.rewrite_history, changed) == len(changed):  # otherwise read the page again
+            after = found[-1].place, found[-1].until
 
 
 def _replaced(record: Record, storage: str, dropped: int) -> list[Replaced]:

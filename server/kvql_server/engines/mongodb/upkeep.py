@@ -177,7 +177,6 @@ class Upkeep:
         last = {storage: window.cleared(storage, horizon) for storage in window.clears}
         cleared = [(span_of(storage), revision) for storage, revision in last.items() if revision > window.head.swept]
         await self._log.change(self._log.database.delete, slot, horizon, cleared)
-        await self.erasing.ask(None)  # otherwise scrubbing could write erased states back
         await self._scrub(horizon)
         await engine.sequencer.sending.ask(Proposal(window.head.slot, swept=horizon))
         await engine.drafted(partial(self._empty_unused_indexes, horizon=horizon))

@@ -13,6 +13,7 @@ from kvql_server.engines.mongodb.database import Newest, Silent, Totals
 from kvql_server.engines.mongodb.filtering import passed
 from kvql_server.engines.mongodb.records import as_record, encode
 from kvql_server.engines.peers import Summary
+from msgspec.structs import replace
 
 LATE = 20
 """A late call takes at most so many times as long as others."""
@@ -142,17 +143,20 @@ class FakeMongo:
                 self.pairs[pair.place] = pair
 
     def rewrite(self, pairs):
-        same = [one for one in pairs if one.place in self.pairs and self.pairs[one.place].revision == one.revision]
+        same = [one for old, one in pairs if one.place in self.pairs and self.pairs[one.place].state == old]
         self.pairs |= {one.place: one for one in same}
         return len(same)
 
     def rewrite_history(self, history):
-        allowed = [one for one in history if one.until > self.sealed or (one.place, one.until) in self.replaced]
-        self.replaced |= {(one.place, one.until): one for one in allowed}
+        same = [one for old, one in history if self.replaced.get((one.place, one.until)) == one._replace(state=old)]
+        self.replaced |= {(one.place, one.until): one for one in same}
+        return len(same)
 
     def rewrite_record(self, record):
-        if record.slot in self.log and self.log[record.slot].rewritten <= record.rewritten:
-            self.log[record.slot] = as_record(encode(record))
+        is_same = record.slot in self.log and self.log[record.slot].edits == record.edits
+        if is_same:
+            self.log[record.slot] = as_record(encode(replace(record, edits=record.edits + 1)))
+        return is_same
 
     def seal(self, revision):
         self.sealed = max(self.sealed, revision)

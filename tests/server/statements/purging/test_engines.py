@@ -369,3 +369,42 @@ async def test_a_read_is_repeated_if_rewritten_records_arrive_meanwhile(fake_clu
     engine.log.database.get = get_slowly
     await engine.snapshot().get("t", "other")
     assert (await lagging("SELECT value FROM t WHERE key = 'other'"))[0] == "[('new',)]"
+
+
+WITH_NOTES = f"""{PEOPLE}; CREATE TABLE u (id int PRIMARY KEY, author text REFERENCES t ON DELETE SET NULL, note text);
+    INSERT INTO u VALUES (1, 'secret-key', 'secret-note'), (2, 'bob', 'secret-note'); ALTER TABLE u DROP note"""
+COPIES = {"rewrite": "TRUNCATE u", "rewrite_history": "UPDATE u SET author = 'bob'"}
+COPIES["rewrite_record"] = COPIES["rewrite_history"]
+"""For each kind of rewrite, a statement after which one document has both a dropped and a purged value."""
+
+
+@pytest.mark.parametrize("connect", ["fake", pytest.param("real", marks=ON_REAL)], indirect=True)
+@pytest.mark.parametrize("call", COPIES)
+@pytest.mark.parametrize("slow", ["scrub", "purge"])
+async def test_a_purge_races_with_the_erasure_of_a_dropped_column(cluster, monkeypatch, slow, call):
+    """One of them stalls between a read and its rewrite, while the other runs to completion on another server."""
+    purger, _ = await cluster.start(2)
+    purging, scrubbing = cluster.engines
+    await tell(WITH_NOTES, purger)
+    await settle(purging, scrubbing)
+    cluster.clock.advance(3000)
+    await tell(COPIES[call], purger)
+    await settle(purging, scrubbing)
+    cluster.clock.advance(1000)
+    slot, horizon = await scrubbing.chores.raise_horizon()
+    database = (scrubbing if slow == "scrub" else purging).log.database
+    await database.delete(slot, horizon, [])
+    jobs = {"scrub": lambda: scrubbing.chores._scrub(horizon), "purge": lambda: tell(ROW, purger)}
+    stalled = jobs.pop(slow)
+    rewrite = getattr(database, call)
+
+    async def rewrite_late(change):
+        if jobs and "secret-" in repr(change) and (call != "rewrite_record" or change.last > horizon):
+            await jobs.popitem()[1]()
+        return await rewrite(change)
+
+    monkeypatch.setattr(database, call, rewrite_late)
+    await stalled()
+    assert not jobs
+    await settle(purging, scrubbing)
+    assert re.findall(b"secret-[a-z]+", await cluster.content()) == []
