@@ -30,6 +30,11 @@ _MAKES_SECRET: Final = re.compile(
 )
 _PLAIN_COMMAND: Final = re.compile(r"""\s*\\(?!set\b)[^'"]*""")
 """A backslash command that has no value."""
+_GRANT: Final = re.compile(
+    r"""\s*(?:GRANT|REVOKE)\s(?:(?!\b(?:TO|FROM)\b)[\w\s,.*"]|(?<=LIKE\s)'[^']*'|(?<=PREFIX\s)'[^']*')*"""
+    r"""\b(?:TO|FROM)\s+(?:(?:USER|ROLE)\s+)?[\w"]+(?:\s+WHERE\s+KEY\s+LIKE\s+'[^']*')?[\s;]*""",
+    re.IGNORECASE,
+)
 _WORD: Final = re.compile(r"\w+")
 _WITHOUT_VALUES: Final = (
     ast.Get, ast.Has, ast.DeleteKeys, ast.KeyTransfer, ast.ShowKeys, ast.ShowData, ast.ShowPrefixes, ast.ShowDiff,
@@ -95,6 +100,13 @@ def may_concern(text: str, in_use: str | None, secret: Collection[str] | None) -
         return True
     named = _words(text)
     return bool(made_secret(text)) or in_use in secret or any(_words(name) <= named for name in secret)
+
+
+def is_only_a_grant(text: str) -> bool:
+    """Return whether a text is a GRANT or REVOKE, which has no values. It needn't be a valid statement.
+
+    If the semicolon is missing, the text also has the next statement, and that one may have values."""
+    return _GRANT.fullmatch(text) is not None
 
 
 def has_values(text: str, in_use: str | None, secret: Collection[str] | None) -> bool:

@@ -409,6 +409,12 @@ def test_a_mistake_in_a_grant_gets_its_hint(run: Run) -> None:
     assert "use GRANT READ ON NAMESPACE main WHERE KEY LIKE 'mail/%' TO app" in said
 
 
+def test_a_grant_without_a_semicolon_does_not_show_the_next_statement(run: Run) -> None:
+    _, said = run("./vault", "-c", f"GRANT READ ON NAMESPACE main TO app\nPUT token '{MARK}'")
+    assert "syntax error" in said
+    assert MARK not in said
+
+
 @pytest.fixture
 def usual_umask() -> Iterator[None]:
     before = os.umask(0o022)

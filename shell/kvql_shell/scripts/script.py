@@ -368,7 +368,7 @@ class Runner(runner.Runner):
         from kvql.values.differences import HIDDEN
         from kvql_shell import secrets
 
-        if source.lstrip().upper().startswith(("GRANT ", "REVOKE ")):  # these contain no values
+        if secrets.is_only_a_grant(source):
             return
         secret = None
         with suppress(Error):  # the syntax error matters more than a broken connection
