@@ -19,7 +19,7 @@ from kvql_server.executor.commands import explain_dry_run
 from kvql_server.executor.transactions import control
 from kvql_server.frontends.postgres import copying, explain_formats, wire
 from kvql_server.frontends.postgres.portals import ALL, Portal
-from kvql_server.frontends.postgres.prepared import COMMAND_OF, Prepared, table, types_named
+from kvql_server.frontends.postgres.prepared import COMMAND_OF, Prepared, looking, table, types_named
 from kvql_server.frontends.postgres.rows import Columns, columns_of
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.text_statements import TextStatement
@@ -107,6 +107,8 @@ async def columns_before(session: Session, statement: Prepared) -> Columns:
             return columns_of(Result(history_columns.columns(verbose=node.verbose)))
         case ast.Watch(members=True):
             return columns_of(Result(events.OF_MEMBERS))
+        case ast.DeleteKeys() if await _uses_secret_namespace(session):
+            return ()
         case ast.ExplainAs():
             return _plan_columns(node)
         case ast.Explain():
@@ -119,6 +121,13 @@ async def columns_before(session: Session, statement: Prepared) -> Columns:
         return ()
     with closing(Portal(session, statement, ["0"] * len(statement.parameters))) as trial:  # a list, as of SHOW USERS
         return columns_of(Result((await trial.start()).columns))
+
+
+async def _uses_secret_namespace(session: Session) -> bool:
+    name = session.lane.namespace
+    async with looking(session, await session.new_work()) as transaction:
+        record = await session.executor.catalog.namespace(transaction, name)
+    return record is not None and record.is_secret
 
 
 # ── transactions ──────────────────────────────────────────────────────────────────────────────────────────────────

@@ -370,3 +370,12 @@ def test_copy_escapes(con, field, value):
     with fails("22021") if value is None else nullcontext():
         load(con, "COPY docs FROM STDIN", f"{field}\tz\n")
     assert con.execute("SELECT a, b FROM docs").fetchall() == ([] if value is None else [(value, "z")])
+
+
+def test_a_described_delete_of_a_secret_key(con):
+    """Drivers such as asyncpg ask for the columns first, and a secret namespace returns none."""
+    con.execute("CREATE NAMESPACE vault WITH (secret = true); USE vault; PUT token 'hunter2'")
+    con.pgconn.prepare(b"removal", b"DELETE token")
+    assert con.pgconn.describe_prepared(b"removal").nfields == 0
+    assert con.pgconn.exec_prepared(b"removal", []).command_status == b"DELETE 1"
+    con.execute("USE main; DROP NAMESPACE vault")
