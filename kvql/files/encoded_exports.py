@@ -25,6 +25,7 @@ _FIELDS: Final = {
     ETCD: ({KEY, "create_revision", "mod_revision", "version"}, {VALUE, "lease"}),
 }
 """The required and the optional fields of each tool's records."""
+_WORD: Final = re.compile(r"[^=]{1,16}")
 
 
 def exporter_of(page: Page) -> str | None:
@@ -32,11 +33,21 @@ def exporter_of(page: Page) -> str | None:
     names = set(page.names())
     for tool, (required, optional) in _FIELDS.items():
         if required <= names <= required | optional:
-            keys, values = pairs_of(page, tool)
             has_numbers = all(type(cell) is int for name in required - {KEY, VALUE} for cell in page.cells(name))
-            if has_numbers and not any(isinstance(cell, Error) for cell in (*keys, *values)):
+            keys = page.cells(KEY)
+            encoded = _encoded_values(page) + (keys if tool == ETCD else [])
+            if has_numbers and all(type(key) is str for key in keys) and _is_base64(encoded):
                 return tool
     return None
+
+
+def _is_base64(cells: list[Any]) -> bool:
+    """Return whether all cells are valid base64, and not just short words that happen to be, such as "true"."""
+    decoded = list(map(_decoded, cells))
+    if any(isinstance(one, Error) for one in decoded):
+        return False
+    are_words = [type(one) is bytes and _WORD.fullmatch(cell) for cell, one in zip(cells, decoded, strict=True) if cell]
+    return not are_words or not all(are_words)
 
 
 def pairs_of(page: Page, tool: str) -> tuple[list[Any], list[Any]]:
@@ -44,14 +55,19 @@ def pairs_of(page: Page, tool: str) -> tuple[list[Any], list[Any]]:
     keys = page.cells(KEY)
     if tool == ETCD:
         keys = list(map(_decoded, keys))
+    invalid = errors.error(errors.INVALID, "the key is not a valid UTF-8 string")
+    keys = [key if isinstance(key, str | Error) else invalid for key in keys]
+    return keys, [one if isinstance(one, Error) else _decoded(one) for one in _encoded_values(page)]
+
+
+def _encoded_values(page: Page) -> list[Any]:
     # etcd omits an empty value
-    values = [_decoded(one.load().get(VALUE)) if type(one) is Json else one for one in page.values(None)]
-    return keys, values
+    return [one.load().get(VALUE, "") if type(one) is Json else one for one in page.values(None)]
 
 
 def _decoded(cell: Any) -> str | bytes | Error:
     try:
-        data = base64.b64decode("" if cell is None else cell, validate=True)
+        data = base64.b64decode(cell, validate=True)
     except (TypeError, ValueError):
         return errors.error(errors.INVALID, "the record is not valid base64")
     with suppress(UnicodeDecodeError):

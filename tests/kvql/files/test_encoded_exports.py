@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 from pathlib import Path
 from typing import Any
@@ -46,7 +47,8 @@ def test_the_pairs_are_decoded(content: Any, pairs: dict[str, Any], words: tuple
 
 
 @pytest.mark.parametrize(
-    "fields", [{"flags": "r", "value": "ZGIx"}, {"flags": 0, "value": "a b"}, {"flags": 0, "value": 5}]
+    "fields",
+    [{"flags": "r", "value": "ZGIx"}, *[{"flags": 0, "value": value} for value in ("a b", 5, None, "true", "8080")]],
 )
 def test_other_records_are_kept(fields: dict[str, Any]) -> None:
     assert loaded([{"key": "a", **fields}], "copy", "a.json", "./s") == {"a": fields}
@@ -55,3 +57,20 @@ def test_other_records_are_kept(fields: dict[str, Any]) -> None:
 def test_the_records_survive_an_export() -> None:
     statements = "IMPORT FROM 'a.json' INTO raw KEY key; EXPORT raw TO 'b.json'; IMPORT FROM 'b.json'"
     assert loaded(CONSUL, "./s", "-c", statements)["app/db.host"] == {"flags": 7, "value": "ZGIx"}
+
+
+@pytest.mark.parametrize("value", [b"\xff", b"\xff" * 30, b"abc", b""])
+def test_an_export_with_only_one_value(value: bytes) -> None:
+    record = {"key": "a", "flags": 0, "value": base64.b64encode(value).decode()}
+    assert loaded([record], "copy", "a.json", "./s") == {"a": value.decode() if value.isascii() else value}
+
+
+def test_a_record_with_a_number_as_its_key_is_kept() -> None:
+    fields = {"flags": 0, "value": "ZGIx"}
+    assert loaded([{"key": 5, **fields}], "copy", "a.json", "./s") == {"5": fields}
+
+
+def test_a_binary_key_is_rejected(capsys: pytest.CaptureFixture[str]) -> None:
+    content = [{"key": "/w==", **_REVISIONS}, *ETCD["kvs"]]
+    assert loaded(content, "./s", "-c", "IMPORT FROM 'a.json' WITH (on_error = 'ignore')") == {"a": "db1", "b": ""}
+    assert "the key is not a valid UTF-8 string" in capsys.readouterr().err
