@@ -144,7 +144,7 @@ _MISTAKES: Final[tuple[tuple[re.Pattern[str], Callable[[re.Match[str]], str | No
             lambda m: Proposal.use(f"{m['verb'].upper()} {_named(m['role'])} {m['to'].upper()} {_named(m['who'])}"),
         ),
         (
-            r"CREATE\s+USER\s+(?P<who>NAME_)\s+PASSWORD\s+'[^']*'\s+(?:WITH\s+)?(?:ADMIN|SUPERUSER)",
+            r"CREATE\s+USER\s+(?P<who>NAME_)\s+(?:WITH\s+)?PASSWORD\s+'[^']*'\s+(?:WITH\s+)?(?:ADMIN|SUPERUSER)",
             lambda m: f"create the user first, then run GRANT ADMIN ON NAMESPACE * TO {_named(m['who'])}",
         ),
         (

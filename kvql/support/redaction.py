@@ -13,9 +13,12 @@ _AFTER_PASSWORD: Final = re.compile(
     rf"""(\bPASSWORD{_GAP})({_TEXT}|"[^"]*(?:"|$)|{_DOLLAR_QUOTED})""", re.IGNORECASE | re.DOTALL
 )
 _USER_STATEMENT: Final = re.compile(
-    rf"(\b(?:CREATE|ALTER){_GAP}\bUSER(?>{_GAP}{_NAME}{_GAP}))(?!SET\b)((?:{_TEXT}|[^;'])*)", re.IGNORECASE | re.DOTALL
+    rf"(\b(?:CREATE|ALTER){_GAP}\b(?:USER|ROLE)(?>{_GAP}{_NAME}{_GAP}))(?!SET\b)((?:{_TEXT}|[^;'])*)",
+    re.IGNORECASE | re.DOTALL,
 )
-"""Matches CREATE USER and ALTER USER, also with a syntax error, such as ``ALTER USER ann PASWORD 'secret'``."""
+"""Matches CREATE USER and ALTER USER, also with a syntax error, such as ``ALTER USER ann PASWORD 'secret'``.
+
+It also matches ROLE, because a role can have a password in PostgreSQL."""
 _SECRET: Final = re.compile(rf"(\bPASSWORD\s+(?=\w)|(?=[eE]?'))({_TEXT}|\w+)", re.IGNORECASE | re.DOTALL)
 _URL: Final = re.compile(r"((?:kvql|rediss?)(?:\+unix)?://[^\s:/@]*:)[^\s@/]+(@)")
 

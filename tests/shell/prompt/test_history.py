@@ -27,6 +27,8 @@ from kvql.support.redaction import redact
         "ALTER USER ann PASWORD 'hunter2'",
         "CREATE USER \"ann b\" 'hunter2'",
         "ALTER USER ann PASSWORD hunter2",
+        "ALTER USER ann WITH PASSWORD hunter2",
+        "CREATE ROLE ann WITH LOGIN PASSWORD hunter2",
         "kvql kvql://ann:hunter2@host/ns",
     ],
 )
