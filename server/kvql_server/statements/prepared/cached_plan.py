@@ -288,6 +288,9 @@ class CachedPlan:
             call.work.check()  # after a cancellation, a thread may still be computing
             self._end()
             return False
+        except BaseException:  # the request was interrupted, and a history's reader would keep its snapshot open
+            self._closing.close()
+            raise
         context.memory.lend(call.work.held)
         transaction.will_read(context.builder.columns, context.builder.notes)
         self._closing.callback(context.release)

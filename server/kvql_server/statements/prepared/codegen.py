@@ -279,7 +279,7 @@ class Code:
     def _around(self, constants: Constants) -> tuple[list[str], list[str]]:
         """Return the lines that compute what follows from the parameters, and those that look for notices."""
         from kvql_server.sql.expressions.access_path import Path
-        from kvql_server.sql.expressions.fields import present
+        from kvql_server.sql.expressions.fields import IN_TEXT, present
         from kvql_server.sql.expressions.runtime import ttl_of
 
         builders = constants.builders
@@ -320,6 +320,7 @@ class Code:
                 before.append(f"{path.name}.asked = {path.name}.found = False")
                 absent.append(f"{path.name}.asked and not {path.name}.found")
                 if self.is_query:
+                    absent.append(f"{IN_TEXT} in {path.name}.names")
                     before.append(f"{path.name}.looks, {path.name}.names = {looks}, {{}}")
                     before.append(f"{path.name}.in_items = ()")
                     before.append(f"{path.name}.deeper = ()")

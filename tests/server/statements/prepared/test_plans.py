@@ -18,7 +18,7 @@ from kvql_server.request.running_request import Work
 from kvql_server.sql.operators import subquery_early_exit, tables
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.planning import implied, queries
-from kvql_server.statements.prepared import plan_cache, plan_state, policy
+from kvql_server.statements.prepared import cached_plan, plan_cache, plan_state, policy
 from kvql_server.transaction import Transaction
 from msgspec.structs import replace
 
@@ -428,3 +428,22 @@ def test_a_result_becomes_a_key_once_their_constants_are_equal(con, plannings):
     for number in range(2, 8):
         rows = ask(con, f"SELECT id - {number} FROM pets WHERE id = 1 GROUP BY ROLLUP (id - 7), id")
         assert ((None,) in rows) == (number == 7)
+
+
+def test_an_interrupted_query_on_a_history_leaves_no_snapshot_open(con, plannings, monkeypatch):
+    text = warmed(con, "SELECT name FROM HISTORY OF pets WHERE id = $1")
+
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(cached_plan.CachedPlan, "_compute", interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        ask(con, text, 1)
+    assert not executor_of(con).engine._store.readers
+
+
+def test_a_repeated_query_keeps_warning_about_json_in_strings(con):
+    con.executescript("""PUT a {"size": 1}, b '{"size": 1}'""")
+    for _ in range(5):
+        with pytest.warns(kvql.ResultWarning, match="strings that contain JSON"):
+            assert con.execute("SELECT key FROM main WHERE value.size = 1").fetchall() == [("a",)]
