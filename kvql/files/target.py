@@ -208,7 +208,7 @@ class Target:
             are_numbers = all(type(value) in (int, Decimal) for value in values)
             are_codes = all(type(value) is str for value in values) and any(value.isdigit() for value in values)
             if values and (are_codes if name in numeric else are_numbers):
-                raise _other_type(name, self.name, values[0])
+                raise _other_type(name, self.name, values[0], is_secret=SECRET in self.found.options)
 
     def highest_generated(self) -> int:
         """Return the highest key that looks like a generated one, as a number. It is 0 if there is no such key."""
@@ -223,12 +223,11 @@ class Target:
         return int(rows[0][0]) if rows else 0
 
 
-def _other_type(column: str, namespace: str, stored: Any) -> Error:
+def _other_type(column: str, namespace: str, stored: Any, *, is_secret: bool) -> Error:
     is_text = type(stored) is str
     own, other = ("numbers", "strings") if is_text else ("strings", "numbers")
-    message = (
-        f"column {short(column)} has {own}, but namespace {namespace} has {other} there, such as {literal(stored)}"
-    )
+    message = f"column {short(column)} has {own}, but namespace {namespace} has {other} there"
+    message += "" if is_secret else f", such as {literal(stored)}"
     hint = f"to import it as {other} too, " + add_option("types", "text" if is_text else "decimal", column)
     hint += "; to keep both types, " + add_option("types", "decimal" if is_text else "text", column)
     return errors.error(errors.TYPE_MISMATCH, message, hint=hint)
