@@ -33,6 +33,7 @@ they don't show that a column is text."""
 _is_code: Final = re.compile(r"0[0-9]+|[0-9]+(?:[- /][0-9]+){2,}").fullmatch
 _is_identifier: Final = re.compile(r"[A-Z][-A-Z0-9./ ]*[0-9][A-Z]?|[0-9]+[AC-FH-JLN-SU-Z]").fullmatch
 """Matches cells such as ``PC 17599`` and ``85123A``, but not ``12K`` or ``5 kg``."""
+_is_range: Final = re.compile(r"[0-9]+ ?(?:[-–]|to) ?[0-9]+").fullmatch
 _is_date: Final = re.compile(r"[0-9]{1,2}/[0-9]{1,2}/[0-9]{4}|[0-9]{4}-[0-9]{2}-[0-9]{2}").fullmatch
 _is_abbreviated: Final = re.compile(r"(?:[$€£][0-9]+(?:\.[0-9]+)?|[0-9]+\.[0-9]+) ?(?:[kKMB]|bn|[mb]illion)").fullmatch
 _has_four_digits: Final = re.compile("[0-9]{4}").search
@@ -96,6 +97,8 @@ class Counts:
     """The first few cells that are text."""
     has_codes: bool = False
     """Whether a cell is like ``00601``."""
+    has_ranges: bool = False
+    """Whether a cell is like ``5-14``."""
     identifiers: int = 0
     dates: int = 0
     """The number of cells that are text, and look like ``2/12/2013``."""
@@ -136,7 +139,9 @@ class Counts:
     @property
     def suffixed(self) -> int:
         """The number of cells whose suffix keeps them from sorting as numbers. ``1st`` to ``9th`` sort correctly."""
-        return self.measures.total() - (0 if self.has_long_ordinals else self.measures[numbers.ORDINAL])
+        ordinals = 0 if self.has_long_ordinals else self.measures[numbers.ORDINAL]
+        open_ranges = self.measures["+"] if self.has_ranges else 0  # beside 5-14, 60+ is the name of a group too
+        return self.measures.total() - ordinals - open_ranges
 
     def count(self, sorts: Iterable[Hashable]) -> int:
         return sum([self.of[sort] for sort in sorts if sort in self.of])
@@ -187,6 +192,7 @@ class Counts:
         if cell[0] not in "0123456789-$€£":
             return
         self.has_codes |= _is_code(cell) is not None
+        self.has_ranges |= _is_range(cell) is not None
         if _is_date(cell):
             self.dates += count
         elif _is_abbreviated(cell):

@@ -5,6 +5,7 @@ Each choice that changes a cell gets a notice, and each undecided column gets a 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Hashable
 from typing import Final, NamedTuple
 
@@ -31,6 +32,7 @@ _MARKED: Final = {
     ",": {Spelling.COMMA, Spelling.COMMA_THREE, Spelling.DOT_THREE, Spelling.DOTS},
 }
 """For each decimal mark, the spellings about which the user gets a notice."""
+_is_partial_date: Final = re.compile(r"[0-9]{4}(?:-[0-9Xx?]{2}){0,2}").fullmatch
 _MARKER_LENGTH_MAX: Final = 80
 _EXCEL_DIGITS: Final = 15
 _OF_TOPIC: Final = {
@@ -158,6 +160,11 @@ class ColumnInference:
             odd = [Example(line, cell) for cell, line in self._times.others.items()]
             cause = f"{odd[0]} is not a date or time" if odd else "some cells are dates, and others are times of day"
             hint = self._hint_for_odd_cells(list(self._times.others))
+            are_partial = bool(odd) and all(_is_partial_date(cell) for cell in self._times.others)
+            if are_partial and times.are_dates and times.convert is None:  # as text, all of them still sort by time
+                hint = "to keep such partial dates, " + add_option("types", "text", self._name)
+                if len(odd) <= ODD_CELLS_MAX:
+                    hint += "; to read them as NULL, " + self.null_option(list(self._times.others))
             return self._undecided(Undecided(self._name, cause, hint, may_store=not times.are_dates))
         converts = times.are_dates and not is_export
         if self._seen.rules.options.date_format != AUTOMATIC and (is_for_query or not converts):
