@@ -14,7 +14,7 @@ from typing import Final
 from kvql.errors import Error
 from kvql.files.hints import Clause, FileHint, clauses_in
 
-_OF_LAYOUT: Final = ("encoding", "skip", "header", "totals", "fill", "row_names")
+_OF_LAYOUT: Final = ("encoding", "skip", "header", "last_line", "totals", "fill", "row_names")
 _TRIALS_MAX: Final = 3
 
 

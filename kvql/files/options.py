@@ -52,6 +52,7 @@ class Options:
     names: tuple[str, ...] = ()
     """New names for the first columns."""
     skip: int | None = None
+    last_line: int | None = None
     encoding: str | None = None
     null: frozenset[str] | None = None
     decimal: str | None = None
@@ -246,6 +247,7 @@ _READERS: Final[dict[str, tuple[Callable[[Any], Any], str]]] = {
     "delimiter": (_delimiter, "one character, such as ';' or '\\t', or 'spaces'"),
     "header": (_header, "true, false, or the number of header rows"),
     "skip": (_skip, "the number of lines above the header"),
+    "last_line": (_skip, "the number of the table's last line"),
     "encoding": (_encoding, "the name of an encoding, such as 'windows-1252'"),
     "null": (_null, """a string such as 'NA', a list such as ["NA", "-"], or for one column, {"price": "NA"}"""),
     "decimal": (_decimal, "',' or '.'"),

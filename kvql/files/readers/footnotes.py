@@ -149,7 +149,21 @@ def _is_label(pattern: str, cell: str) -> bool:
 
 
 def _is_apart(above: Row, row: Row) -> bool:
-    return row.line > above.line + 1 + line_ends(above.text)
+    return lines_between(above, row) > 0
+
+
+def lines_between(above: Row, row: Row) -> int:
+    return row.line - above.line - 1 - line_ends(above.text)
+
+
+def is_source(cell: str) -> bool:
+    return re.match(_SOURCE, cell) is not None
+
+
+def is_labelled_note(row: Row) -> bool:
+    """Return whether a row has nothing but a note with a label, such as ``Source: …``, in its first column."""
+    note = _note_in(row.cells, is_failed=False)
+    return not is_blank(row.cells[0]) and (is_source(note) or re.match(_NOTE, note) is not None)
 
 
 def may_be_note(row: Row, block: Block) -> bool:

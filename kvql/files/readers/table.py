@@ -16,7 +16,7 @@ from kvql.files import formulas
 from kvql.files.hints import Clause, FileHint, add_option, clauses_in, join_hints, with_option
 from kvql.files.options import ALIGNED, TEXT_CELLS, Options, Placement
 from kvql.files.pages import COLUMNS_MAX, HEADER_HINT, Findings, Origin, is_code_fence
-from kvql.files.readers import footnotes, header, totals
+from kvql.files.readers import footnotes, header, table_end, totals
 from kvql.files.readers.blocks import EMPTY_TEXT, Block, Row, block_of, is_blank, length
 from kvql.files.readers.delimited import Delimited
 from kvql.files.readers.dialects import RULER
@@ -26,6 +26,7 @@ from kvql.language.names import KEY, counted, listed, short
 from kvql.values.texts import shorten
 
 _BAD_COPY: Final = "22P04"
+_REPEATS_HEADER: Final = "repeat{} the header and {}"
 _BLANK_START: Final = re.compile(rf"\n[\s{EMPTY_TEXT}]").search
 
 
@@ -110,8 +111,10 @@ class Table:
         """For each reason, the number of rows that are left out, and the line of the first one."""
         self._total_lines: list[int] = []
         """The lines of the totals that are left out because of their sums."""
-        self._notes_line: int | None = None
-        """The line at which the notes or the summary below the table begin."""
+        self._total_labels: Collection[totals.Label] = ()
+        """The labels of the totals that are left out."""
+        self._notes_line = None if options.last_line is None else options.last_line + 1
+        """The first line below the table, where its notes or its summary may begin."""
         findings.options |= {"header": heads if heads > 1 else bool(heads), "skip": first.line - 1}
         if options.header is None and not heads and options.placement is None and not options.names:
             message = f"line {first.line} looks like data, so the columns are called {listed(self.names[:3])}"
@@ -225,7 +228,7 @@ class Table:
         self._left_out = {}
         self._empty_lines = []
         for whole in self._grid.blocks(self._first_line, self._widths, size):
-            yield self._without_totals(self._without_notes(self._data(whole)))
+            yield self._without_totals(self._data(self._without_notes(whole)))
 
     def first_blocks(self, size: int) -> Iterator[Block]:
         """Yield the same blocks for the first time, and then add the notices. The last rows decide about totals."""
@@ -234,6 +237,7 @@ class Table:
         done = 0
         doubts = _doubts_of_copy(self._options)
         if self._options.totals is False:  # a block can't be taken back, so its first row is judged in advance
+            self._total_labels = totals.labels_to_skip(self.blocks, self.width)
             sample = block_of([row for row in self._grid.sample if row.line >= self._first_line], self._widths)
             self._skip_total(totals.leading(self._data(sample), self.width, self.blocks), "below")
         for block in self.blocks(size):
@@ -249,6 +253,9 @@ class Table:
         if held is not None:
             if not self._options.totals:
                 self._look_for_notes(held)
+                held = self._without_notes(held)
+            if not self._options.totals and len(held):
+                self._look_for_end(held)
                 held = self._without_notes(held)
             if not self._options.totals and len(held):
                 self._look_for_summary(held, done, size)
@@ -284,9 +291,32 @@ class Table:
 
     def _look_for_notes(self, last: Block) -> None:
         if self._may_have_footer and (row := footnotes.first_note(last, self.width)):
-            self._notes_line = row.line
-            message = f"skipped the notes below the table, from line {row.line} on: {self._shown(row)}"
-            self._findings.warn(message, "if they are data, " + add_option("totals", True))
+            self._skip_notes(row)
+
+    def _skip_notes(self, row: Row) -> None:
+        self._notes_line = row.line
+        message = f"skipped the notes below the table, from line {row.line} on: {self._shown(row)}"
+        self._findings.warn(message, "if they are data, " + add_option("totals", True))
+
+    def _look_for_end(self, last: Block) -> None:
+        """Skip a block of notes that includes a legend. Raise 22023 if other rows may not belong to the table."""
+        if not self._may_have_footer or self._options.last_line is not None:
+            return
+        _, repeated_header = self._left_out.get(_REPEATS_HEADER, (0, 0))
+        end = table_end.find(last, self._header or [""] * self.width, repeated_header)
+        if end is None:
+            return
+        if end.is_certain:
+            self._skip_notes(end.row)
+            return
+        line = end.row.line
+        hint = "if the table ends above it, " + add_option("last_line", line - 1)
+        if end.header is not None:
+            hint += "; to read the second table, " + add_option("skip", end.header.line - 1)
+        final = max([row.line for row in (last.row(len(last) - 1), *last.failed)])
+        hint += "; if all the rows are data, " + add_option("last_line", final)
+        what = "notes below the table" if end.header is None else "a second table"
+        raise errors.error(errors.INVALID, f"line {line} may be the start of {what}: {self._shown(end.row)}", hint=hint)
 
     def _without_notes(self, block: Block) -> Block:
         line = self._notes_line
@@ -361,9 +391,11 @@ class Table:
         else:
             if self._options.placement is not None:
                 self._counted("contain{} no data and {}", block, sorted(others))
-            others.update(self._counted("repeat{} the header and {}", block, repeats))
-        if self._options.totals is False:
-            others.update(self._counted("look{} like a total and {}", block, totals.labelled(block, self.width)))
+            others.update(self._counted(_REPEATS_HEADER, block, repeats))
+        if self._total_labels:
+            others.update(
+                self._counted("look{} like a total and {}", block, totals.labelled(block, self._total_labels))
+            )
         return block.only([at for at in range(len(block)) if at not in others]) if others else block
 
     def _not_copied(self, block: Block, others: Collection[int]) -> list[Row]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 import re
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import product
 from typing import Final, NamedTuple
 
@@ -29,7 +29,8 @@ _OF_WHAT: Final = (
     r"g[eé]n?[eé]?ral|amount|assets|budget|costs?|due|expenditures?|expenses|hours|income|paid|population|revenue"
     r"|sales|spending|value|(?:for|of|all) .*|\(.*"
 )
-_LABEL: Final = rf"(?i)\W*(?:(?:.* )?(?:{_TOTAL})(?: (?:{_OF_WHAT}))?|sub-?total .*|all(?: [a-z]+s)?|{_WORDS})\W*"
+_ALL: Final = "all(?: [a-z]+s)?"
+_LABEL: Final = rf"(?i)\W*(?:(?:.* )?(?:{_TOTAL})(?: (?:{_OF_WHAT}))?|sub-?total .*|{_ALL}|{_WORDS})\W*"
 """Matches a cell that can hardly be anything else."""
 _LOOSE_LABEL: Final = rf"(?i)\W*(?:grand )?(?:{_WORDS})\b"
 """Matches the start of a cell such as ``Total 2025``. It may be a name, so several sums must agree."""
@@ -40,6 +41,8 @@ _COLUMNS_MAX: Final = 8
 """The number of columns that are summed up."""
 _LEVELS_MAX: Final = 4
 """The number of levels of nested subtotals, including the rows themselves, that are recognized."""
+_SUSPECTS_MAX: Final = 5000
+"""The number of labelled rows that are kept in memory."""
 _FEW_ROWS: Final = 20
 _TOLERANCE: Final = 0.01
 """How far a total may be from the sum of its rows, as a fraction."""
@@ -47,6 +50,13 @@ _MANY_TERMS: Final = 10
 """A row without a label may be an inexact total if it is close to the sum of this many numbers."""
 _ODDS_MIN: Final = 10_000
 """Sums that agree by chance less often than once in so many files are not a coincidence."""
+
+
+class Label(NamedTuple):
+    """The labels of one column. A cell such as ``All`` is a ``word`` that is judged on its own, as it may be a name."""
+
+    column: int
+    word: str
 
 
 class Total(NamedTuple):
@@ -70,17 +80,44 @@ def has_label(cells: Sequence[str]) -> bool:
     return is_labelled and any(map(_is_amount, cells))
 
 
-def labelled(block: Block, width: int) -> list[int]:
-    """Return the rows that have a cell such as ``Total`` or ``North subtotal``, and a number."""
+def _labels_in(block: Block, at: int) -> set[str]:
+    """Return the cells of a column that are like ``Total``, ``North subtotal`` or ``All ages``."""
+    joined = block.joined(at).lower()
+    cells = block.column(at) if not joined.isascii() or any(stem in joined for stem in _STEMS) else ()
+    return {cell for cell in set(cells) if len(cell) < 80 and not cell[-1:].isdigit() and re.fullmatch(_LABEL, cell)}
+
+
+def _label(at: int, cell: str) -> Label:
+    return Label(at, cell if re.fullmatch(rf"(?i)\W*{_ALL}\W*", cell) else "")
+
+
+def _labels(blocks: Iterable[Block], width: int) -> list[Label]:
+    """Return the labels in a table. If a column has nothing else, its labels don't set any row apart."""
+    labels: set[Label] = set()
+    cells: dict[int, set[str]] = {at: set() for at in range(width)}
+    for block in blocks:
+        for at in range(width):
+            labels.update([_label(at, cell) for cell in _labels_in(block, at)])
+            if len(cells[at]) < 2:
+                cells[at].update(block.column(at))
+    return sorted([label for label in labels if len(cells[label.column]) > 1])
+
+
+def labelled(block: Block, labels: Collection[Label]) -> list[int]:
+    """Return the rows that have one of these labels, and a number."""
     found: set[int] = set()
-    for at in range(width):
-        joined = block.joined(at).lower()
-        cells = block.column(at) if not joined.isascii() or any(stem in joined for stem in _STEMS) else ()
-        if labels := {
-            cell for cell in set(cells) if len(cell) < 80 and not cell[-1:].isdigit() and re.fullmatch(_LABEL, cell)
-        }:
-            found.update([row for row, cell in enumerate(cells) if cell in labels])
+    for at in {label.column for label in labels}:
+        if cells := {cell for cell in _labels_in(block, at) if _label(at, cell) in labels}:
+            found.update([row for row, cell in enumerate(block.column(at)) if cell in cells])
     return [at for at in sorted(found) if any(map(_is_amount, block.row(at).cells))]
+
+
+def labels_to_skip(blocks: Callable[[], Iterator[Block]], width: int) -> list[Label]:
+    """Return the labels of the rows that ``totals = false`` skips. ``ALL`` may be a name, so its sums must agree."""
+    labels = _labels(blocks(), width)
+    plain = [label for label in labels if not label.word]
+    words = [label for label in labels if label.word]
+    return plain + [label for label in words if _find_total(blocks, width, [label], plain)]
 
 
 def check(
@@ -94,37 +131,88 @@ def check(
     """Raise 22023 if a row is a total. ``outer`` is from ``leading`` or ``trailing``. ``blocks`` reads the file."""
     head = first.only(range(min(len(first), _OUTER_ROWS)))
     tail = last.only(range(max(0, len(last) - _OUTER_ROWS), len(last)))
-    suspects = {row.line: row for part in (head, tail) for row in map(part.row, labelled(part, width))}
-    columns = list(dict.fromkeys([at for row in suspects.values() for at in _amounts(row.cells)]))
-    total = _agreeing(blocks(), width, columns[:_COLUMNS_MAX]) if columns else None
-    if total is None and columns:
-        _check_nested([*suspects.values()], blocks(), width, columns[:_COLUMNS_MAX])
+    has_labels = any(_labels_in(part, at) for part in (head, tail) for at in range(width))
+    labels = _labels(blocks(), width) if has_labels else []
+    plain = [label for label in labels if not label.word]
+    # Totals may be labelled in several columns, or one of these columns may be a dimension of its own.
+    trials = [(plain, [])] * (len(plain) > 1) + [([label], plain if label.word else []) for label in labels]
+    for own, ignored in trials[:_COLUMNS_MAX]:
+        if message := _find_total(blocks, width, own, ignored):
+            raise refusal(message)
     if outer is not None and outer.is_certain:
-        total = total or outer.row
-    if total is not None:
-        raise refusal(f"line {total.line} looks like a total of other rows: {shorten(total.text)}")
+        raise refusal(_looks_like_total(outer.row))
     if outer is not None:
         message = f"line {outer.row.line} looks like a total, but is read as a row: {shorten(outer.row.text)}"
         findings.warn(message, "to skip it, " + add_option("totals", False))
-    if suspects:
+    if suspects := {row.line: row for part in (head, tail) for row in map(part.row, labelled(part, plain))}:
         row = suspects[min(suspects)]
         more = len(suspects) - 1
         message = f"line {row.line} is read as a row, because it isn't the sum of other rows: {shorten(row.text)}"
         message += f"; so {'is' if more == 1 else 'are'} {counted(more, 'later row')}" * bool(more)
-        findings.note(message, "to skip totals, " + add_option("totals", False))
+        findings.note(message)
 
 
-def _check_nested(suspects: Sequence[Row], blocks: Iterator[Block], width: int, columns: Sequence[int]) -> None:
-    """Raise 22023 if the unlabelled rows add up to a multiple of a total, because they include its subtotals."""
+def _looks_like_total(row: Row) -> str:
+    return f"line {row.line} looks like a total of other rows: {shorten(row.text)}"
+
+
+def _find_total(
+    blocks: Callable[[], Iterator[Block]], width: int, labels: Sequence[Label], ignored: Sequence[Label]
+) -> str | None:
+    """Return a message if a row with one of the ``labels`` has the sums of other rows, apart from ``ignored`` ones."""
+    ignored = [label for label in ignored if label.column == labels[0].column]
+    suspects: list[Row] = []
+
+    def data() -> Iterator[Block]:
+        return (_without(block, ignored) for block in blocks())
+
+    for block in data():
+        suspects += map(block.row, labelled(block, labels)[: _SUSPECTS_MAX - len(suspects)])
+    columns = list(dict.fromkeys([at for row in suspects[:_OUTER_ROWS] for at in _amounts(row.cells)]))[:_COLUMNS_MAX]
+    if not columns:
+        return None
+    if total := _agreeing(data(), labels, columns):
+        return _looks_like_total(total)
     sums = _Sums(columns)
-    for block in blocks:
-        labels = set(labelled(block, width))
-        others = block.only([at for at in range(len(block)) if at not in labels])
+    for block in data():
+        others = _without(block, labels)
         sums.add({at: others.joined(at) for at in columns}, len(others))
-    for row, levels in product(suspects, range(2, _LEVELS_MAX + 1)):
+    for row, levels in product(suspects[:_OUTER_ROWS], range(2, _LEVELS_MAX + 1)):
         if sums.rows > 2 * levels and sums.matches(row.cells, levels):
-            message = f"line {row.line} looks like a total of other rows: {shorten(row.text)}"
-            raise refusal(f"{message}; they add up to {levels} times as much, so filter out their subtotals too")
+            return f"{_looks_like_total(row)}; they add up to {levels} times as much, so filter out their subtotals too"
+    total = _total_of_group(suspects, lambda: (_without(block, labels) for block in data()), width)
+    return total and _looks_like_total(total)
+
+
+def _without(block: Block, labels: Collection[Label]) -> Block:
+    rows = set(labelled(block, labels))
+    return block.only([at for at in range(len(block)) if at not in rows]) if rows else block
+
+
+def _total_of_group(suspects: Sequence[Row], others: Callable[[], Iterator[Block]], width: int) -> Row | None:
+    """Return one of the labelled rows if most of them have the sums of a group, such as the rows of one date.
+
+    A group's rows needn't be adjacent. They share the columns in which the labelled rows have no values of their own.
+    """
+    if len(suspects) < 2:
+        return None
+    unseen = [{row.cells[at] for row in suspects} for at in range(width)]
+    for block in others():
+        unseen = [cells and cells.difference(block.column(at)) for at, cells in enumerate(unseen)]
+    keys = [at for at in range(width) if not unseen[at]]
+    columns = [at for at in range(width) if unseen[at] and any(map(_is_amount, unseen[at]))][:_COLUMNS_MAX]
+    sample = suspects[:: len(suspects) // _FEW_ROWS or 1]
+    groups = {tuple([row.cells[at] for at in keys]): (row, _Sums(columns)) for row in sample}
+    for block in others() if keys and columns else ():
+        members: dict[tuple[str, ...], list[int]] = {key: [] for key in groups}
+        for number, key in enumerate(zip(*map(block.column, keys), strict=True)):
+            if key in members:
+                members[key].append(number)
+        for key, rows in members.items():
+            some = block.only(rows)
+            groups[key][1].add({at: some.joined(at) for at in columns}, len(rows))
+    agreeing = [row for row, sums in groups.values() if sums.rows > 1 and sums.matches(row.cells)]
+    return agreeing[0] if len(agreeing) > 1 and 2 * len(agreeing) >= len(groups) else None
 
 
 def refusal(message: str) -> errors.Error:
@@ -140,7 +228,7 @@ def _amounts(cells: Sequence[str]) -> list[int]:
     return [at for at in columns if at > label] or columns
 
 
-def _agreeing(blocks: Iterator[Block], width: int, columns: Sequence[int]) -> Row | None:
+def _agreeing(blocks: Iterator[Block], labels: Collection[Label], columns: Sequence[int]) -> Row | None:
     """Return a labelled row that has the sum of the rows next to it, up to the next label, or of all other rows."""
     run = _Sums(columns)
     whole = _Sums(columns)
@@ -148,7 +236,7 @@ def _agreeing(blocks: Iterator[Block], width: int, columns: Sequence[int]) -> Ro
     for block in blocks:
         cells = {at: block.column(at) for at in columns}
         start = 0
-        for end in (*labelled(block, width), len(block)):
+        for end in (*labelled(block, labels), len(block)):
             for sums in (run, whole):
                 sums.add({at: "\n".join(cells[at][start:end]) for at in columns}, end - start)
             if end < len(block):

@@ -30,7 +30,7 @@ def table(*cells: str) -> str:
 
 TABLES: dict[str, Case] = {
     "doubtful total": ("name,n\npen,1\nink,2\n,3\n", [*PENS, {"name": None, "n": 3}], "line 4 looks like a total"),
-    "firm": ("name,n\npen,1\nink,2\nTotal,9\n", [*PENS, {"name": "Total", "n": 9}], "totals = false"),
+    "firm": ("name,n\npen,1\nink,2\nTotal,9\n", [*PENS, {"name": "Total", "n": 9}], "isn't the sum"),
     "header of numpy": ("# by us\n# x, y\n1, 2\n3, 4\n", rows("# x,y", (1, 2), (3, 4)), "1 comment"),
     "sum by chance": ("name,n\npen,1\nink,2\npad,3\n", [*PENS, {"name": "pad", "n": 3}], ""),
     "code fence": ("```csv\nname,n\npen,1\nink,2\n```\n", PENS, "above the header"),
