@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
-from functools import cache
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
@@ -16,8 +16,10 @@ from kvql.files.hints import add_option
 from kvql.files.host import Session
 from kvql.files.reading import DataFile
 from kvql.files.undecided import Undecided, refusal
-from kvql.language.names import quoted, short
+from kvql.language.names import quoted, short, sql_path
 from kvql.node import Node, changed
+from kvql.values import TIMES_AS_WRITTEN
+from kvql.values.date_texts import DATE, TIMESTAMP, TimeForm
 from kvql.values.texts import GAP_MARKERS, NULL_MARKERS, shorten
 
 if TYPE_CHECKING:
@@ -28,7 +30,9 @@ _UNTYPED: Final = ("", "any", "json", "jsonb")
 _NUMBERS: Final = ("integer", "decimal")
 _INFERRED: Final = (formats.CSV, formats.TSV, formats.XLSX)
 _OF_DOCUMENTS: Final = (formats.JSON, formats.JSONL, formats.YAML)
+_DATE_TYPES: Final = {DATE: "date", TIMESTAMP: "timestamptz"}
 _is_number: Final = re.compile(r"[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)").fullmatch
+_Wrapper = Callable[[Any], ast.Expression]
 Located = Callable[[Hashable, Error], Error]
 """Completes an error about a source with the file's name, and prints the options in its hint as part of the source."""
 
@@ -48,6 +52,26 @@ class ColumnChecks:
         self._located = located
         self._fields = cache(lambda table: _fields_of(session, table))
         self._mixture = cache(lambda column: _mixture_of(files[column.source], column))
+
+    def find_parquet_dates(self) -> dict[FileColumn, TimeForm]:
+        """Return the Parquet text columns whose dates the server must convert for this statement.
+
+        Call this first, because it may find that a column is undecided.
+        """
+        found: dict[FileColumn, TimeForm] = {}
+        for column, uses in self._flow.uses.items():
+            files = self._files[column.source]
+            is_text = self._any(column, lambda file, name: _is_parquet_text(file, name) and name not in file.times)
+            if column.path or not is_text or set(uses) <= {Use.TEXT, Use.NULL_TEST}:
+                continue
+            from kvql.files import string_dates  # a query on a CSV file shouldn't have to load it
+
+            findings = string_dates.survey(files, [column.name])
+            files[0].undecided |= findings.undecided
+            files[0].times |= findings.times
+            if (form := findings.times.get(column.name)) and form.spelling == TIMES_AS_WRITTEN:
+                found[column] = form
+        return found
 
     def refuse_undecided(self) -> None:
         """Raise an error if the statement depends on the meaning of an undecided column."""
@@ -133,20 +157,64 @@ class ColumnChecks:
     def with_casts(self, statement: Any) -> Any:
         """Return the statement with a cast around each column of strings that it clearly uses as another type: words
         such as Yes and No as booleans, and zero-padded digits such as 07 or JSON strings such as "12.5" as numbers.
-        Raise 22P02 if a cell doesn't fit that type."""
+        Raise 22P02 if a cell doesn't fit that type. Markers among dates in strings become NULL where order matters."""
         flow = self._flow
         for column, use in flow.quantities.items():
             self._refuse_text_as_number(column, use)
         types = {id(node): "boolean" for node, columns in flow.conditions if any(map(self._has_boolean_words, columns))}
         types |= {id(node): "numeric" for node, columns in flow.numbers if self._has_only_numbers(columns)}
         types |= {id(ranking.operand): "numeric" for ranking in flow.rankings if self._needs_cast(ranking)}
-        return _with_casts(statement, types) if types else statement
+        wrappers: dict[int, _Wrapper] = {key: partial(_cast, kind) for key, kind in types.items()}
+        for ranking in (*flow.rankings, *flow.ranges):
+            columns = () if ranking.is_sum else ranking.columns
+            if markers := {marker for column in columns for marker in self._markers_among_dates(column, ranking)}:
+                wrappers[id(ranking.operand)] = partial(_without_markers, markers)
+        return _wrapped(statement, wrappers) if wrappers else statement
+
+    def _may_have_strings(self, column: FileColumn) -> bool:
+        """Return whether a column may have strings that KVQL keeps as they are, whatever they contain."""
+        forms = (*_OF_DOCUMENTS, formats.PARQUET) if column.path else _OF_DOCUMENTS
+        return self._any(column, lambda file, name: file.format in forms or _is_parquet_text(file, name))
+
+    def _markers_among_dates(self, column: FileColumn, ranking: Ranking) -> set[str]:
+        """Return the markers, such as ``n/a``, that must become NULL if a column's strings are dates.
+
+        Raise 22P02 if the column has other strings, or dates that can't be sorted chronologically.
+        """
+        if not self._may_have_strings(column):
+            return set()
+        from kvql.files import string_dates
+
+        files = self._files[column.source]
+        path = (column.name, *column.path)
+        name = ".".join(path)
+        form = next((file.times[name] for file in files if name in file.times), None)
+        if column.path:
+            findings = string_dates.survey(files, path)
+            form = findings.times.get(name)
+            if findings.undecided or (form and form.kind in _DATE_TYPES and form.spelling == TIMES_AS_WRITTEN):
+                undecided = Undecided(name, *string_dates.nested_dates(files, path))
+                raise self._located(column.source, refusal([undecided], ranking.use.value))
+        if form is None or form.kind not in _DATE_TYPES:
+            return set()
+        markers, stray = string_dates.other_strings(files, path, form)
+        if not stray and ranking.operand is not None:
+            return markers
+        stray = stray or max(markers, default="").strip()
+        if not stray:  # empty strings sort before all dates, which leaves the dates in order
+            return set()
+        kind = _DATE_TYPES[form.kind]
+        operand = sql_path(list(path))
+        hint = f"to read the values as dates, with NULL for any others, use TRY_CAST({operand} AS {kind})"
+        hint += f"; to read them as strings, use {operand}::text"
+        undecided = Undecided(name, f"{shorten(stray)} is not a date", hint)
+        raise self._located(column.source, refusal([undecided], ranking.use.value))
 
     def _needs_cast(self, ranking: Ranking) -> bool:
         """Return whether an operand has JSON strings that stand for numbers. Raise 22P02 if they may be text."""
         needs_cast = False
         for column in ranking.columns:
-            if not self._any(column, lambda file, _: file.format in _OF_DOCUMENTS):
+            if not self._may_have_strings(column):
                 continue
             mixture = self._mixture(column)
             if not mixture.has_numbers_as_strings or (mixture.is_sorted_correctly and not ranking.is_sum):
@@ -191,6 +259,10 @@ def _is_inferred_text(file: DataFile, name: str) -> bool:
     return is_inferred and file.types.get(name) == "text" and name not in file.times
 
 
+def _is_parquet_text(file: DataFile, name: str) -> bool:
+    return file.format == formats.PARQUET and file.types.get(name) == "text"
+
+
 def _mixture_of(files: Sequence[DataFile], column: FileColumn) -> Mixture:
     # A query on a CSV file shouldn't have to load the JSON reader.
     from kvql.files.json_numbers import mixture_of
@@ -211,12 +283,23 @@ def _fields_of(session: Session, table: ast.Name | None) -> dict[str, str]:
     return {column.lower(): kind.split(" ")[0] for column, kind in fields.items()}
 
 
-def _with_casts(node: Any, types: Mapping[int, str]) -> Any:
-    if id(node) in types:
-        inner = _with_casts(node, {key: kind for key, kind in types.items() if key != id(node)})
-        return ast.TryCast(inner, ast.TypeName(types[id(node)]), span=node.span)
+def _cast(kind: str, node: ast.Expression) -> ast.Expression:
+    return ast.TryCast(node, ast.TypeName(kind), span=node.span)
+
+
+def _without_markers(markers: set[str], node: ast.Expression) -> ast.Expression:
+    for marker in sorted(markers):
+        node = ast.Call("nullif", (node, ast.Literal(marker)), span=node.span)
+    return node
+
+
+def _wrapped(node: Any, wrappers: Mapping[int, _Wrapper]) -> Any:
+    """Return a syntax tree in which each node whose identity is in ``wrappers`` is inside a further expression."""
+    if id(node) in wrappers:
+        inner = _wrapped(node, {key: wrapper for key, wrapper in wrappers.items() if key != id(node)})
+        return wrappers[id(node)](inner)
     if type(node) is tuple:
-        return tuple([_with_casts(part, types) for part in node])
+        return tuple([_wrapped(part, wrappers) for part in node])
     if isinstance(node, Node) and not isinstance(node, ast.File):
-        return changed(node, **{name: _with_casts(getattr(node, name), types) for name in node._fields})
+        return changed(node, **{name: _wrapped(getattr(node, name), wrappers) for name in node._fields})
     return node

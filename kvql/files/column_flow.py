@@ -8,6 +8,7 @@ the columns of tables, so an unqualified name that a file has is taken to mean t
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from decimal import Decimal
 from enum import Enum
@@ -17,7 +18,7 @@ from kvql import ast
 from kvql.files.used_columns import STRING_FUNCTIONS
 from kvql.language.names import VALUE, exact
 from kvql.node import Node
-from kvql.values.date_texts import parts_of
+from kvql.values.date_texts import parts_of, period_of
 
 _OF_STRINGS: Final = STRING_FUNCTIONS | {
     "concat", "concat_ws", "contains", "ends_with", "length", "lower", "regexp_like", "regexp_matches", "starts_with",
@@ -33,6 +34,7 @@ _CHOOSING: Final = frozenset({
 })  # fmt: skip
 """The functions that depend on the meaning of their arguments, but also return some of them."""
 _EXTREMES: Final = ("greatest", "least", "max", "min")
+_may_be_number: Final = re.compile(r"[-+−($€£¥.,\s]*\d[\d.,'’\s]*(?:[eE][-+]?\d+)?[-)%$€£¥\s]*").fullmatch
 _TEXT_TYPES: Final = ("text", "varchar", "character varying", "string")
 
 
@@ -115,6 +117,8 @@ class ColumnFlow:
         self.quantities: dict[FileColumn, Use] = {}
         """The columns of those operands, unless they are only tested for equality, as a code may be."""
         self.rankings: list[Ranking] = []
+        self.ranges: list[Ranking] = []
+        """The operands of comparisons such as ``<``, unless they are compared with a number."""
         self._statement(statement, ())
 
     def _use(self, columns: Iterable[FileColumn], use: Use) -> None:
@@ -293,6 +297,12 @@ class ColumnFlow:
                 self.quantities |= dict.fromkeys(columns, use)
         return columns
 
+    def _bounded(self, node: ast.Expression, scope: Scope) -> Columns:
+        columns = self._value(node, scope)
+        can_cast = not isinstance(node, ast.Row | ast.Array)
+        self.ranges.append(Ranking(node if can_cast else None, columns, Use.COMPARE))
+        return columns
+
     def _rank(self, node: ast.Expression | None, columns: Columns, use: Use, *, is_sum: bool = False) -> None:
         name = _name_of(node)
         if name == VALUE and any((column.name, *column.path)[-1].lower() != VALUE for column in columns):
@@ -365,6 +375,8 @@ class ColumnFlow:
                 self._condition(operand, scope)
             case ast.Compare("=" | "<>" | "!=", operand, other) if _is_word(other):
                 self._operands(node, scope, Use.TEXT)
+            case ast.Compare("=" | "<>" | "!=", other, operand) if _is_word(other):
+                self._operands(node, scope, Use.TEXT)
             case ast.In(operand, items) if items and all(map(_is_word, items)):
                 self._operands(node, scope, Use.TEXT)
             case ast.Compare(operator, operand, other) if _is_number(other):
@@ -375,6 +387,11 @@ class ColumnFlow:
                 self._number(operand, scope, Use.COMPARE, is_equality=not node.negated)
             case ast.Between(operand, low, high) if _is_number(low) and _is_number(high):
                 self._number(operand, scope, Use.COMPARE)
+            case ast.Compare("<" | "<=" | ">" | ">=", left, right):
+                self._match(self._bounded(left, scope), self._bounded(right, scope))
+            case ast.Between():
+                for operand in (node.operand, node.low, node.high):
+                    self._use(self._bounded(operand, scope), Use.COMPARE)
             case ast.Compare(_, left, right) | ast.Quantified(_, left, right):
                 self._match(self._value(left, scope), self._value(right, scope))
             case ast.In(operand, items):
@@ -399,15 +416,15 @@ class ColumnFlow:
             case ast.Window():
                 self._operands(node, scope, Use.SORT)
             case _:
-                self._operands(node, scope, Use.COMPARE if isinstance(node, ast.Between) else Use.COMPUTE)
+                self._operands(node, scope, Use.COMPUTE)
 
 
 def _is_word(node: ast.Expression) -> bool:
-    """Return whether an operand is a string that can't be a number or a date, such as ``'unknown'`` or ``'16a'``."""
+    """Return whether an operand is a string that can't be a number or a date, such as ``'unknown'`` or ``'5-14'``."""
     if not isinstance(node, ast.Literal) or type(node.value) is not str:
         return False
-    has_letters = any(character.isalpha() and character not in "eE" for character in node.value)
-    return not any(map(str.isdigit, node.value)) or (has_letters and parts_of(node.value.strip()) is None)
+    text = node.value.strip()
+    return not (_may_be_number(text) or parts_of(text) or period_of(text))
 
 
 def _is_number(node: ast.Expression) -> bool:

@@ -1,4 +1,4 @@
-"""Find out whether a field of JSON rows mixes numbers with strings.
+"""Find out whether a field of JSON or Parquet rows mixes numbers with strings.
 
 Every string sorts after every number, so the maximum of ``9, 120, "n/a", "12.5"`` would be ``"n/a"``. The reader keeps
 these values as they are, because they must be stored unchanged. A query that sorts or adds them up casts them to
@@ -20,7 +20,7 @@ from kvql.files.reading import DataFile
 from kvql.language.names import sql_path
 from kvql.values.texts import GAP_MARKERS, NULL_MARKERS, shorten
 
-_MARKERS: Final = NULL_MARKERS | GAP_MARKERS | {""}
+MARKERS: Final = NULL_MARKERS | GAP_MARKERS | {""}
 _NUMBER_STARTS: Final = b"-0123456789"
 _is_numeral: Final = re.compile(r"-?(?:0|[1-9][0-9]{0,30})(?:\.[0-9]{1,30})?(?:[eE][-+]?[0-9]{1,2})?").fullmatch
 _is_name_of_code: Final = re.compile(r"(?i:(?<![a-z])(?:key|id|code|zip|version))$|[a-z](?:Id|ID|Code)$").search
@@ -100,7 +100,7 @@ class Mixture:
             digits = len(string.partition(".")[0])
             self._digits = self._digits or digits
             self.sorts_as_text &= digits == self._digits and string.replace(".", "").isdecimal()
-        elif string in _MARKERS:
+        elif string in MARKERS:
             self.sorts_as_text = False
         else:
             self.words += 1
@@ -116,14 +116,15 @@ def mixture_of(files: Sequence[DataFile], path: Sequence[str]) -> Mixture:
     pages = (file.page(piece.part) for file in files for piece in file.pieces)
     if all(isinstance(page, CheckedPage) and not page.may_have_string(path[-1]) for page in pages):
         return mixture  # the usual case for numbers, which then don't have to be counted
-    for fragments in _fragments(files, path):
+    for fragments in fragments_of(files, path):
         mixture.add(fragments)
         if mixture.words > _SURELY_TEXT and mixture.is_text:
             break
     return mixture
 
 
-def _fragments(files: Sequence[DataFile], path: Sequence[str]) -> Iterator[list[bytes]]:
+def fragments_of(files: Sequence[DataFile], path: Sequence[str]) -> Iterator[list[bytes]]:
+    """Yield the JSON texts of a column, or of a field inside it, piece by piece."""
     column, *inner = path
     for file in files:
         for piece in file.pieces if column in file.names else ():

@@ -216,6 +216,8 @@ class Files:
                 if error := next(filter(None, [file.other_sheets for file in own]), None):
                     raise located(source, error)
         checks = ColumnChecks(ColumnFlow(statement, resolve, is_boolean), files, self._host.session, located)
+        for column, form in checks.find_parquet_dates().items():
+            self._inputs[cast(ast.File, column.source)].rows.declare_times(column.name, *form)
         checks.refuse_undecided()
         checks.refuse_mismatches()
         for column in checks.stored_dates():

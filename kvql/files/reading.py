@@ -26,7 +26,8 @@ if TYPE_CHECKING:
 
 _OF_ALL: Final = ("strict", "ignore_errors", "start_line", "start_row")
 _OF_ROWS: Final = (*_OF_ALL, "generate_keys", "hive_partitioning", "filename", "typed")
-_OF_TABLES: Final = (*_OF_ROWS, "header", "skip", "null", "decimal", "date_format", "types", "totals", "names")
+_OF_LAYOUT: Final = ("header", "skip", "last_line", "totals", "names")
+_OF_TABLES: Final = (*_OF_ROWS, *_OF_LAYOUT, "null", "decimal", "date_format", "types")
 _OF_TEXTS: Final = ("delimiter", "encoding", "escape_formulas", "quote", "escape", "comment", "fill", "row_names")
 _OPTIONS: Final = {
     **dict.fromkeys((formats.CSV, formats.TSV), (*_OF_TABLES, *_OF_TEXTS)),
@@ -34,7 +35,7 @@ _OPTIONS: Final = {
     **dict.fromkeys(formats.SETTINGS, (*_OF_ROWS, "encoding", "layout")),
     formats.YAML: (*_OF_ROWS, "encoding", "layout", "header", "date_format"),
     formats.XLSX: (*_OF_TABLES, "sheet", "merged"),
-    formats.PARQUET: _OF_ROWS,
+    formats.PARQUET: (*_OF_ROWS, "date_format"),
     formats.KVQL: (*_OF_ALL, "encoding"),
 }
 """The options that apply to each format."""
@@ -63,7 +64,7 @@ def rows_of(
         formats.require_pyarrow()
         from kvql.files.readers.parquet import ParquetRows
 
-        return ParquetRows(source, findings, declared)
+        return ParquetRows(source, chosen, findings, declared)
     if form in formats.SETTINGS:
         from kvql.files.settings.rows import settings_rows
 

@@ -50,6 +50,10 @@ class MemberTimes:
         """Return the members whose further values must be looked at."""
         return [name for name, survey in self._surveys.items() if name in self._examples or not survey.is_settled]
 
+    def is_settled(self, name: str) -> bool:
+        """Return whether further values of a member can't change the decision."""
+        return name in self._others or (name in self._surveys and name not in self.watched())
+
     def look_at(self, rows: Sequence[dict[str, Any]], names: Collection[str]) -> None:
         """Look at rows, which have the members ``names``."""
         self.look_at_columns(lambda name: [row.get(name, ABSENT) for row in rows], names)
@@ -111,7 +115,7 @@ class MemberTimes:
         note_unused_formats(self._options, self._examples, findings)
 
     def _as_given(self, name: str) -> Times:
-        if name in self._misfits:
+        if name in self._misfits and not self._options.is_for_query:  # a query that sorts by a misfit is refused
             notice = (
                 f"column {short(name)} is read as text: {quote(short(self._misfits[name]))} is not in this date format"
             )

@@ -15,6 +15,7 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.files.columns import NULL, Written, numbers_of, objects, written_texts
+from kvql.files.options import Options
 from kvql.files.pages import (
     ABSENT,
     ROWS_MAX,
@@ -29,10 +30,11 @@ from kvql.files.pages import (
     changed_file,
 )
 from kvql.files.parquet import Machine, ParquetFile, converted_errors
+from kvql.files.rejected import fail
 from kvql.files.source import Source
 from kvql.language.names import VALUE, short
 from kvql.values import Json, Type, as_json
-from kvql.values.date_texts import TimeForm
+from kvql.values.date_texts import Converter, TimeForm
 from kvql.values.times import timestamp_or_infinity
 
 _PIECE_ROWS: Final = 1 << 15
@@ -60,7 +62,7 @@ _CHANGES: Final[dict[str, Callable[[str], Any]]] = {
 
 
 class ParquetRows:
-    def __init__(self, source: Source, findings: Findings, declared: Mapping[str, Type]) -> None:
+    def __init__(self, source: Source, options: Options, findings: Findings, declared: Mapping[str, Type]) -> None:
         self._source, self._path = source, os.path.abspath(source.plain_path())
         self._stamp = self._stamp_now()
         with converted_errors(source.name):
@@ -74,6 +76,24 @@ class ParquetRows:
         self._for_bytea = {name for name, kind in types.items() if kind == "bytes" and name.lower() in of_table}
         """The binary columns that go into ``bytea`` columns. Elsewhere, bytes become plain hexadecimal digits."""
         self._for_bytea -= {name for name, kind in declared.items() if kind is not Type.BYTES}
+        self._converters: Mapping[str, Converter] = {}
+        if options.has_date_format:
+            self._converters = self._date_converters(options, findings)
+
+    def _date_converters(self, options: Options, findings: Findings) -> Mapping[str, Converter]:
+        """Apply the option ``date_format`` to the text columns, as for the strings of a JSON file."""
+        from kvql.files.readers.json_times import MemberTimes
+
+        names = [name for name, kind in self._kinds.items() if kind == "text" and options.for_column(name).date_format]
+        times = MemberTimes(options, (), ())
+        for part in self.parts(fail)[1]:
+            times.look_at_columns(part.load().fragments, names)
+        times.decide(findings, is_for_query=options.is_for_query)
+        return times.converters
+
+    def _converted(self, name: str, cells: Any) -> Any:
+        convert = self._converters.get(name)
+        return cells if convert is None else [cell and (convert(cell) or cell) for cell in cells]
 
     def _stamp_now(self) -> tuple[int, int] | None:
         found = os.stat(self._path) if os.path.exists(self._path) else None
@@ -89,7 +109,8 @@ class ParquetRows:
         done, total = 0, sum(self._file.groups)
         with converted_errors(self._source.name):
             for batch in self._file.batches(ROWS_MAX):
-                count, columns = len(batch[0]), dict(zip(self._kinds, batch, strict=True))
+                count = len(batch[0])
+                columns = {name: self._converted(name, cells) for name, cells in zip(self._kinds, batch, strict=True)}
                 self._source.count(self._source.size * count // max(total, 1))
                 yield _Page(self._kinds, partial(_chosen, columns), done, count, self._for_bytea)
                 done += count
@@ -107,7 +128,7 @@ class ParquetRows:
         if self._stamp != self._stamp_now():
             raise changed_file(self._source.name)
         with converted_errors(self._source.name):
-            return self._file.read(names, start, count, as_arrays=as_arrays)
+            return list(map(self._converted, names, self._file.read(names, start, count, as_arrays=as_arrays)))
 
 
 class _Page:

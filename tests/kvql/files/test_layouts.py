@@ -151,3 +151,19 @@ def test_a_header_that_is_written_three_times_needs_no_option(load):
 
 def test_a_header_below_some_facts_is_refused(load):
     assert answer_after_hint(load, "Station,Ulm\nHeight,480\nday,n\n1,3\n2,4\n") == (2, 7)
+
+
+@pytest.mark.parametrize("condition", ["n = '5-14'", "'5-14' = n", "n IN ('5-14', '60+')"])
+def test_an_undecided_column_can_equal_a_string_that_is_not_a_number(load, condition):
+    assert answer(load, "town,n\nA,1\nB,5-14\nC,2.5\nD,7\n", f"SELECT town FROM 'a.csv' WHERE {condition}") == ("B",)
+
+
+def test_age_groups_are_text(load):
+    content = "age,n\n00+,1\n5-14,2\n00+,4\n60+,8\n"
+    assert answer(load, content, "SELECT sum(n) FROM 'a.csv' GROUP BY age ORDER BY age") == (5,)
+
+
+def test_the_first_hint_keeps_partial_dates(load):
+    content = "day,n\n2013-11-05,1\n2013-12-XX,2\n2014-01-20,4\n2014-03-02,8\n"
+    query = "SELECT max(day), count(day) FROM 'a.csv'"
+    assert answer_after_hint(load, content, query) == ("2014-03-02", 4)
