@@ -454,6 +454,8 @@ class Table:
                 hint += "; if this line is the header, " + add_option("skip", row.line - 1)
         if not self._options.cells and footnotes.may_be_note(row, block):
             hint = "the line may be a note below the table"  # the caller says how to skip it
+        if self._may_have_footer and (line := _end_above(row, block)):
+            hint = "if the table ends above this line, " + add_option("last_line", line) + "; if not, " + hint
         if mark := re.match("#|//|%|--", row.text):
             hint = "if it is a comment, " + add_option("comment", mark[0]) + "; otherwise, " + hint
         if self._options.cells and self._options.placement is not None:
@@ -470,6 +472,13 @@ class Table:
         if self._unnamed_cells == 1:
             hint += f"; {start} {shorten(row.cells[1])}, " + add_option("row_names", True)
         return hint + "; if a cell contains the delimiter, enclose it in double quotes"
+
+
+def _end_above(row: Row, block: Block) -> int | None:
+    """Return the line above a block's first failed row, if that line is empty and no later row fits the table."""
+    if not len(block) or row is not block.failed[0]:
+        return None
+    return row.line - 1 if footnotes.lines_between(block.row(len(block) - 1), row) > 0 else None
 
 
 class _Doubt(NamedTuple):

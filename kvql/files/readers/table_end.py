@@ -23,6 +23,7 @@ _GAPS_MAX: Final = 30
 _TITLES_MAX: Final = 5
 _is_figure: Final = re.compile(r"\W{0,4}[0-9][-+0-9.,:/'eETZ\s]*\W{0,4}").fullmatch
 _is_year: Final = re.compile(r"(?:19|20)[0-9]{2}").fullmatch
+_is_note_label: Final = re.compile(r"(?i)\s*(?:sources?|(?:foot)?notes?|legend)\W*").fullmatch
 _has_mark: Final = re.compile(r"\s*(?:[*†‡¹²³]|\(?[0-9a-z]\) |\[[0-9a-z]\] |\S{1,3} ?= )").match
 
 
@@ -40,17 +41,22 @@ def find(last: Block, header: Sequence[str], repeated_header: int) -> End | None
     for at in _gaps(last):
         if end := _end_at(last, at, header, repeated_header):
             return end
-    # Without an empty line, only the rows that have a single cell can be notes.
-    tail = range(len(last) - 1, max(1, len(last) - _ROWS_MAX), -1)
+    return _first_footnote(last, len(header))
+
+
+def _first_footnote(last: Block, width: int) -> End | None:
+    """Look for notes directly below the last row that has a figure."""
     final = last.only([len(last) - 1])
-    if sum([not is_blank(final.column(at)[0]) for at in range(len(header))]) > 1:
-        return None  # the usual case, in which no row has to be parsed again
-    lonely = list(takewhile(lambda at: len(_filled(last.row(at))) == 1, tail))
-    for at in reversed(lonely):
-        row = last.row(at)
-        if _Columns(last, at).is_footnote(row):
-            return End(row)
-    return None
+    if any(_is_figure(final.column(at)[0]) for at in range(width)):
+        return None  # the usual case
+    tail = last.only(range(max(0, len(last) - _ROWS_MAX), len(last)))
+    rows = zip(*map(tail.column, range(width)), strict=True)
+    with_figures = [at for at, cells in enumerate(rows) if any(map(_is_figure, cells))]
+    if not with_figures:
+        return None
+    start = len(last) - len(tail) + with_figures[-1] + 1
+    columns = _Columns(last, start)
+    return next((End(row) for row in map(last.row, range(start, len(last))) if columns.is_footnote(row)), None)
 
 
 def _gaps(block: Block) -> list[int]:
@@ -150,8 +156,9 @@ class _Columns:
         return any(is_blank(row.cells[at]) for at in self._with_labels)
 
     def is_footnote(self, row: Row) -> bool:
-        """Return whether a row starts with a mark such as ``*``, or has words where the others start with a figure."""
+        """Return whether a row starts with a mark such as ``*`` or ``Note``, or with words instead of a figure."""
         cell = row.cells[0]
         if not self.with_figures or self.has_figures(row) or _is_missing(cell):
             return False
-        return _has_mark(cell) is not None or (0 in self.with_figures and self._is_new(cell))
+        is_labelled = _is_note_label(cell) is not None and self.has_words(row)
+        return is_labelled or _has_mark(cell) is not None or (0 in self.with_figures and self._is_new(cell))

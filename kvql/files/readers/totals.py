@@ -11,7 +11,7 @@ import math
 import re
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from itertools import product
+from itertools import islice, product
 from typing import Final, NamedTuple
 
 from kvql import errors
@@ -135,7 +135,9 @@ def check(
     labels = _labels(blocks(), width) if has_labels else []
     plain = [label for label in labels if not label.word]
     # Totals may be labelled in several columns, or one of these columns may be a dimension of its own.
-    trials = [(plain, [])] * (len(plain) > 1) + [([label], plain if label.word else []) for label in labels]
+    trials = [([label], plain if label.word else []) for label in labels]
+    if len(plain) > 1:
+        trials.insert(0, (plain, []))
     for own, ignored in trials[:_COLUMNS_MAX]:
         if message := _find_total(blocks, width, own, ignored):
             raise refusal(message)
@@ -171,8 +173,11 @@ def _find_total(
     columns = list(dict.fromkeys([at for row in suspects[:_OUTER_ROWS] for at in _amounts(row.cells)]))[:_COLUMNS_MAX]
     if not columns:
         return None
-    if total := _agreeing(data(), labels, columns):
-        return _looks_like_total(total)
+    # "All" may be an ordinary category. If it is frequent, some of its small numbers agree by chance.
+    needed = max(1, len(suspects) // 2) if labels[0].word else 1
+    agreeing = list(islice(_agreeing(data(), labels, columns), needed))
+    if len(agreeing) == needed:
+        return _looks_like_total(agreeing[0])
     sums = _Sums(columns)
     for block in data():
         others = _without(block, labels)
@@ -228,8 +233,8 @@ def _amounts(cells: Sequence[str]) -> list[int]:
     return [at for at in columns if at > label] or columns
 
 
-def _agreeing(blocks: Iterator[Block], labels: Collection[Label], columns: Sequence[int]) -> Row | None:
-    """Return a labelled row that has the sum of the rows next to it, up to the next label, or of all other rows."""
+def _agreeing(blocks: Iterator[Block], labels: Collection[Label], columns: Sequence[int]) -> Iterator[Row]:
+    """Yield the labelled rows that have the sum of the rows next to it, up to the next label, or of all other rows."""
     run = _Sums(columns)
     whole = _Sums(columns)
     first = previous = None
@@ -242,16 +247,17 @@ def _agreeing(blocks: Iterator[Block], labels: Collection[Label], columns: Seque
             if end < len(block):
                 row = block.row(end)
                 if previous is not None and run.matches(previous.cells):
-                    return previous
-                if run.matches(row.cells) or whole.matches(row.cells):
-                    return row
+                    yield previous
+                elif run.matches(row.cells) or whole.matches(row.cells):
+                    yield row
                 first = first or row
                 previous = row
                 run = _Sums(columns)
             start = end + 1
     if previous is not None and run.matches(previous.cells):
-        return previous
-    return first if first is not None and whole.matches(first.cells) else None
+        yield previous
+    if first is not None and whole.matches(first.cells):
+        yield first
 
 
 def leading(first: Block, width: int, blocks: Callable[[], Iterator[Block]]) -> Total | None:

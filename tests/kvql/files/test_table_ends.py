@@ -20,6 +20,9 @@ REGIONS = "kind,name,n\nCity,Ulm,5\nCity,Bonn,7\nTown,Au,20\n"
         "\n\nProvisional,,\n",
         "* provisional,,\n",
         "p = provisional,,\n",
+        "Notes,figures are provisional,see annex\nx,not available,\n",
+        "\nRiver,Length\nElbe,1094\n",
+        "\nRiver,Length,Depth,Width\nElbe,1094,3,200\n",
         "\nRiver,Length,Depth\nElbe,1094,3\nMain,527,4\n",
         ",,\nRivers,,\nRiver,Length,Depth\nElbe,1094,3\n",
         "\nVillages,,\ntown,n,m\nAu,14,3\n",
@@ -63,3 +66,9 @@ def test_a_label_that_every_row_has_is_not_a_total(load):
 
 def test_skipping_totals_keeps_a_row_called_all(load):
     assert answer_after_hint(load, "ticker,n\nABT,11\nALL,25\nBA,40\nTotal,76\n") == (3, 76)
+
+
+def test_a_category_called_all_may_agree_by_chance(load):
+    rows = "".join(f"a,{n}\nb,2\nAll,5\n" for n in (1, 2, 3, 4, 5, 6))
+    assert answer(load, f"kind,n\n{rows}", "SELECT count(*) FROM 'a.csv' WITH (totals = false)") == (18,)
+    assert answer(load, f"kind,n\n{rows}", "SELECT count(*) FROM 'a.csv'") == (18,)
