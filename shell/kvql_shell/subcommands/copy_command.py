@@ -87,9 +87,8 @@ def _refuse_file_target(options: Arguments) -> None:
         line = CommandLine(options.source)
         command = foreign_commands.export(line, path, options.prefix, form)
         whole = f"all namespaces go to a folder with kvql copy --all --create {line.shown_target} ./backup"
-        raise Misuse(
-            f"kvql copy writes to stores, not to files; {whole}; to write only {line.namespace} to {path}, use {command}"
-        )
+        single = f"to write only {line.namespace} to {path}, use {command}"
+        raise Misuse(f"kvql copy writes to stores, not to files; {whole}; {single}")
 
 
 def run(named: config.Target, access: Access, options: Arguments, settings: config.Config, output: Output) -> int:

@@ -164,7 +164,7 @@ def _in_item(assignment: pb.Assignment) -> Path:
 def _not_settable(column: str) -> errors.Error:
     hint = f"you can set only {', '.join(_SETTABLE)} and document fields"
     if column == "key":
-        hint = "to change keys, select the namespace with USE, and run RENAME KEY a TO b, or RENAME PREFIX 'old:' TO 'new:'"
+        hint = "to change keys, run USE for this namespace, and RENAME KEY a TO b, or RENAME PREFIX 'old:' TO 'new:'"
     return errors.error(errors.INVALID, f"column {column} cannot be set", hint=hint)
 
 
