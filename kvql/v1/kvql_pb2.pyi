@@ -2616,8 +2616,8 @@ class InsertCommand(_message.Message):
     resolution: _builtins.str
     """INSERT OR …: IGNORE or REPLACE."""
     separate_rows: _builtins.bool
-    """Each row stands for an INSERT of its own. If foreign keys could treat such statements differently than this one,
-    it fails with 22023 or 23503; then send them one by one.
+    """Each row stands for an INSERT of its own. If foreign keys or ON CONFLICT could treat such statements differently
+    than this one, it fails with 21000, 22023 or 23503; then send them one by one.
     """
     members: _builtins.bool
     """INSERT INTO MEMBERS OF. The columns are key, key.type, member, score, value and key.expires_at."""

@@ -188,7 +188,8 @@ class _Call(LaneSession, Caller):
     async def run(self, one: text_statements.TextStatement) -> Result:
         if self._confirm is not None and not self._service.may_lag(one.request, self.lane, self.work.freshness):
             await self.confirm_login()
-        return await text_statements.carry_out(self.executor, one, self.lane, self.principal, self.work)
+        given = self.executor, one, self.lane, self.principal, self.work
+        return await text_statements.merged_result(*given) or await text_statements.carry_out(*given)
 
     async def watch(self, one: text_statements.TextStatement) -> AsyncGenerator[Events, None]:
         watching, position = cast(Watching, (await self.run(one)).rows), ""

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
-from kvql import errors, parser
+from kvql import ast, errors, parser
+from kvql.compiler import inserts
 from kvql.parser.literals import split
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.frontends.postgres import commands, insert_batches, wire
@@ -14,7 +15,7 @@ from kvql_server.frontends.postgres.portals import ALL, Portal
 from kvql_server.frontends.postgres.prepared import REPEATED_MAX, Prepared, parsed, types_of
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.backend import public
-from kvql_server.frontends.shared.text_statements import INLINE_MAX, TextStatement, located
+from kvql_server.frontends.shared.text_statements import INLINE_MAX, TextStatement, is_worth_merging, located
 
 _INLINE_BYTES: Final = 4_096
 """The size of the largest Bind that is read without a thread."""
@@ -93,17 +94,44 @@ class Dialogue:
             if literals:
                 await self._similar.note(shape, literals, statement)
         else:
-            nodes.reverse()
-            try:
-                while nodes:
-                    await session.backend.scheduler.pause()
-                    (await session.new_work()).check()
-                    session.block = session.block or "implicit"
-                    await self._simple(await Prepared(text, nodes.pop()).for_one_run(session))
-            finally:
-                while nodes:  # to free all of them together would block others
-                    del nodes[-100:]
-                    await session.backend.scheduler.pause()
+            await self._script(text, nodes)
+
+    async def _script(self, text: str, nodes: list[ast.Statement]) -> None:
+        """Run the statements of a simple query, and empty the list."""
+        session = self.session
+        nodes.reverse()
+        singles = 0  # the further statements of a series that couldn't be merged
+        try:
+            while nodes:
+                await session.backend.scheduler.pause()
+                (await session.new_work()).check()
+                session.block = session.block or "implicit"
+                statement = await Prepared(text, nodes[-1]).for_one_run(session)
+                if not singles:
+                    series = inserts.Series(reversed(nodes))
+                    if statement.node is nodes[-1] and await self._insert_series(statement, series):
+                        del nodes[-series.size :]
+                        continue
+                    singles = series.size
+                singles = max(0, singles - 1)
+                nodes.pop()
+                await self._simple(statement)
+        finally:
+            while nodes:  # to free all of them together would block others
+                del nodes[-100:]
+                await session.backend.scheduler.pause()
+
+    async def _insert_series(self, first: Prepared, series: inserts.Series) -> bool:
+        """Run a series of INSERTs as one statement and answer each of them, or return False."""
+        session = self.session
+        if not is_worth_merging(series, session.lane) or session.backend.stopping:
+            return False
+        session.last = first
+        each = await series.run(session.execute, first.compiled(session, ()).request)
+        if each is None:
+            return False
+        self._connection.out += wire.complete(first.tag.format(each.row_count)) * series.size
+        return True
 
     async def _in_place_of(self, text: str, general: Prepared, literals: list[Any]) -> None:
         try:
@@ -217,14 +245,14 @@ class Dialogue:
         session.check_alive()
         session.last = statement
         self._fresh = None
-        result = await session.try_rows(batch.request)
+        result = await inserts.attempt(session.execute, batch.request, batch.rows)
         if result is None:
             self._single_rows = batch.rows - 1
             return False
         del unread[: batch.end]
-        for notice in result.notices:
-            session.tell(notice)
-        self._connection.out += (head + wire.complete(statement.tag.format(1))) * batch.rows
+        self._connection.out += (
+            head + wire.complete(statement.tag.format(result.row_count // batch.rows))
+        ) * batch.rows
         return True
 
     def _is_plain_write(self, statement: Prepared) -> bool:

@@ -9,7 +9,6 @@ from __future__ import annotations
 from typing import Any, Final
 
 from kvql.compiler import inserts
-from kvql.compiler.expressions import encode_constants
 from kvql.errors import Error
 from kvql.support.records import NamedTuple
 from kvql.v1 import kvql_pb2 as pb
@@ -58,10 +57,7 @@ def gather(
         end = after_bind + len(execute)
     if len(values) < _ROWS_MIN * width:
         return None
-    request = statement.compiled(session, arguments).request
-    request.insert.ClearField("values")
-    request.insert.separate_rows = True
-    encode_constants(values, request.insert.values)
+    request = inserts.with_rows(statement.compiled(session, arguments).request, values)
     return Batch(request, len(values) // width, end)
 
 

@@ -49,7 +49,6 @@ PORTALS_MAX: Final = 1_000
 _SHOWN_MAX: Final = 1_024
 _RECENT_MAX: Final = 32
 _ACTIONS: Final = pb.TransactionCommand
-_BATCH: Final = "kvql_batch"
 
 
 class _Work(Work):
@@ -421,17 +420,9 @@ class Session(LaneSession):
         request = self.flagged(pb.Request(transaction=pb.TransactionCommand(action=action, **more)))
         return await self.run(text_statements.TextStatement(None, request, None), work, lane=self.lane)
 
-    async def try_rows(self, request: pb.Request) -> Result | None:
-        """Run an INSERT in the block. If it rejects a row, undo it and return None, without failing the block."""
-        await self.enter(await self.new_work())
-        await self._act(await self.new_work(), _ACTIONS.SAVEPOINT, name=_BATCH)
-        try:
-            result = await self.run(text_statements.TextStatement(None, request, None), await self.new_work())
-        except (errors.DataError, errors.IntegrityError, errors.ProgrammingError):
-            await self._act(await self.new_work(), _ACTIONS.ROLLBACK_TO, name=_BATCH)
-            result = None
-        await self._act(await self.new_work(), _ACTIONS.RELEASE, name=_BATCH)
-        return result
+    async def execute(self, request: pb.Request) -> Result:
+        """Run a request that has no text of its own in the block. This is an ``inserts.Execute``."""
+        return await self.run(text_statements.TextStatement(None, self.flagged(request), None), await self.new_work())
 
     def fail(self) -> None:
         self._has_failed, self.is_cancelled = True, False

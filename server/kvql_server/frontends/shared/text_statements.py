@@ -16,7 +16,7 @@ from contextlib import aclosing
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.ast import Statement
@@ -33,6 +33,9 @@ from kvql_server.executor.transactions import groups
 from kvql_server.model import validation
 from kvql_server.request import idempotency
 
+if TYPE_CHECKING:
+    from kvql.compiler.inserts import Series
+
 INLINE_MAX: Final = 1024
 """The maximum length, in characters, of a text that is parsed without a thread. This takes a millisecond. Longer texts
 are parsed in a thread, so that other requests can run."""
@@ -43,13 +46,17 @@ STATEMENTS_MAX: Final = 20_000
 out."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _Script:
     """The statements of a text that have not been reached, the next one last. Some may have been carried out with an
     earlier one: ``outcomes`` has their results."""
 
     left: list[TextStatement]
     outcomes: deque[Result | Error] = field(default_factory=deque)
+    series_left: int = 0
+    """The number of further statements in the current series of INSERTs."""
+    series_result: Result | None = None
+    """The result of each of them, if the series was merged."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -259,6 +266,38 @@ async def carry_out(
         placed = rows.on_error
         rows.on_error = lambda e: located(e if placed is None else placed(e), one)
     return result
+
+
+def is_worth_merging(series: Series, lane: Lane) -> bool:
+    """Return whether to try a series of INSERTs as one statement. A limit on the rate must count each of them."""
+    from kvql.compiler.inserts import SERIES_MIN
+
+    return series.size >= SERIES_MIN and (lane.account is None or lane.account.pace is None)
+
+
+async def merged_result(
+    executor: Executor, one: TextStatement, lane: Lane, principal: Principal, work: Work
+) -> Result | None:
+    """Return the result of an INSERT that runs together with its neighbours (``kvql.compiler.inserts``). After None,
+    pass it to ``carry_out``. Such a result has no ``last_id``."""
+    script = one.script
+    if script is None or lane.transaction is None or not one.request.HasField("insert"):
+        return None
+    if script.series_left:
+        script.series_left -= 1
+        return script.series_result
+    from kvql.compiler.inserts import Series
+
+    series = Series(each.statement for each in chain([one], reversed(script.left)))
+    script.series_left = max(0, series.size - 1)
+    script.series_result = None
+    if is_worth_merging(series, lane):
+
+        async def execute(request: pb.Request) -> Result:
+            return await carry_out(executor, TextStatement(None, request, None), lane, principal, work)
+
+        script.series_result = await series.run(execute, one.request)
+    return script.series_result
 
 
 def located(error: Error, one: TextStatement) -> Error:

@@ -45,7 +45,7 @@ def lines_of(request: pb.Request, in_use: str, names: list[str], text: str) -> s
 
 def proposes_several(insert: pb.InsertCommand) -> bool:
     """Return whether an INSERT may write one row and skip another, so that it reads more pairs than it writes."""
-    return insert.HasField("select") or len(insert.values.types) > insert.width
+    return insert.HasField("select") or (len(insert.values.types) > insert.width and not insert.separate_rows)
 
 
 def _of_rows(write: pb.Request, whole: pb.Request, in_use: str) -> tuple[str, str] | None:

@@ -165,7 +165,9 @@ class Decompiler:
     def _insert(self, command: pb.InsertCommand) -> ast.Insert:
         self._check(command)
         style = self._style
-        rows = self._rows(style.cells(command.values, command.width), command.width, len(command.values.types))
+        # merged statements are shown as their client wrote them, with one row
+        count = command.width if command.separate_rows and not style.is_exact else len(command.values.types)
+        rows = self._rows(style.cells(command.values, command.width), command.width, count)
         # each COPY has OVERRIDING SYSTEM VALUE, which only permits a write
         is_implied = command.overriding != "USER" and not style.is_exact
         return ast.Insert(

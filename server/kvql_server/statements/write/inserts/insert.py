@@ -104,6 +104,8 @@ async def _insert_all(
         return conflicts, None if plan.returning is None else Returning(plan.returning)
 
     conflicts, returning = await aside(call.work, _steps(command), compiled)
+    if command.separate_rows and conflicts.depends_on_order:
+        raise _not_together("ON CONFLICT DO UPDATE")
     if is_new:
         transaction.put(SYSTEM_NAMESPACE, NAMESPACE + namespace, encode(record), None)
     default = default_end(call, record, now)
@@ -113,14 +115,18 @@ async def _insert_all(
     if isinstance(rows, Selected) and writes_all and not (transaction.is_block or transaction.writes.is_spilled):
         transaction.writes.foresee(rows.held_rows, rows.held_bytes)
     updated = 0
+    proposed = 0
     last_key = None
     async for page in rows.pages():
         keys, olds = await applier.insert(page, conflicts, default)
         if command.separate_rows and record.foreign_keys:
             await _check_separately(transaction, call, namespace, record, list(keys))
+        proposed += len(page)
         updated += len(olds) - olds.count(None)
         last_key = keys[-1] if keys else last_key
     result = applier.result()
+    if command.separate_rows:
+        result.completed = proposed  # the metrics count each of the merged statements
     if last_key is not None and record.has_integer_key:
         result.last_id = int(last_key)
     await conflicts.check_names(updated)

@@ -56,6 +56,8 @@ class Conflicts:
         """The lock for an existing row that the statement leaves as it is. Only DO UPDATE keeps one."""
         self.by_key, self.indexes = False, list[Index]()
         """Whether the statement handles existing keys, and the unique indexes whose conflicts it handles."""
+        self.depends_on_order = False
+        """Whether DO UPDATE could treat several rows differently than one statement for each row would."""
         if has_clause or command.resolution:
             from kvql_server.statements.write.inserts import conflict_indexes
 
@@ -76,6 +78,15 @@ class Conflicts:
         assigned = {target.path[:1] for target in self.updates.targets}
         sets_key = any(path in assigned for index in record.indexes if index.unique for path in index.paths)
         self.lock_mode = lock_modes.FOR_UPDATE if sets_key else lock_modes.FOR_NO_KEY_UPDATE
+        # Unique indexes and the names of documents' fields are only checked after the last row, and a subquery doesn't
+        # see the earlier rows. The effect of a function such as nextval would outlast the rollback before a retry.
+        self.depends_on_order = (
+            sets_key
+            or _has_derived_keys(record)
+            or not record.fields
+            or bool(call.request.queries)
+            or builder.has_volatile_call
+        )
         may_add_fields = bool(self.updates.new_fields.missing)
         self._names = WrongNames(transaction, call, namespace, builder, may_add_fields=may_add_fields)
 
@@ -115,3 +126,9 @@ class Conflicts:
         # for misspelt names allows such fields.
         await self._names.check(self.plan.programs, updated, EMPTY)
         await self._names.check_new_fields(self.updates.new_fields)
+
+
+def _has_derived_keys(record: Namespace) -> bool:
+    """Return whether a unique index can change although none of its own columns is assigned."""
+    plain = {(field.name,) for field in record.fields if not field.generated}
+    return any(index.condition or not plain.issuperset(index.paths) for index in record.indexes if index.unique)

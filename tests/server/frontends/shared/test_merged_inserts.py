@@ -1,0 +1,186 @@
+"""Merged INSERTs give the same results, errors and history as separate ones, on every interface."""
+
+import psycopg
+import pytest
+
+import kvql
+from kvql.client import Client
+from kvql.parser import parse
+from tests.server.frontends.http.client import HTTP, Http, basic
+from tests.server.frontends.postgres import port
+
+TABLES = """
+    DROP TABLE IF EXISTS t; DROP TABLE IF EXISTS docs;
+    CREATE TABLE t (id integer PRIMARY KEY, boss integer REFERENCES t, name text UNIQUE, n integer CHECK (n < 1000));
+    INSERT INTO t VALUES (0, NULL, 'first', 0)
+"""
+WRONG_ROWS = {
+    "none": "(30, 0, 'x', -5)",
+    "duplicate key": "(7, 0, 'x', 1)",
+    "duplicate name": "(30, 0, 'first', 1)",
+    "later parent": "(30, 31, 'x', 1)",
+    "check": "(30, 0, 'x', 1000)",
+    "type": "(30, 0, 'x', 'many')",
+    "width": "(30, 0, 'x', 1, 1)",
+    "expression": "(30, 0, 'x', 1 + 1)",
+}
+ALIAS = " AS t"
+"""A statement with an alias is never part of a series."""
+
+
+@pytest.fixture(scope="module")
+def server():
+    with port.started(*HTTP) as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def admin(server):
+    with server.connect("main") as connection:
+        yield connection
+
+
+def calls_of(admin, start):
+    query = "SELECT coalesce(sum(calls), 0) FROM pg_stat_statements WHERE starts_with(query, ?)"
+    return admin.execute(query, [start]).fetchone()[0]
+
+
+def script(wrong_row, alias):
+    rows = [wrong_row if n == 30 else f"({n}, {n - 1}, 'name {n}', {n})" for n in range(1, 61)]
+    return ["BEGIN", *[f"INSERT INTO t{alias} VALUES {row}" for row in rows], "COMMIT"]
+
+
+def by_client(client: Client, statements, carry_on=False):
+    items = [(parse(text)[0], text) for text in statements]
+    outcomes = [
+        (index, one.sqlstate, one.message, one.span, one.source.replace(ALIAS, " " * len(ALIAS)))
+        if isinstance(one, kvql.Error)
+        else (index, one.row_count, one.changes, one.notices, one.completed)
+        for index, one in client.run_many(items, carry_on=carry_on, as_written=True)
+    ]
+    if client.transaction_state != "none":
+        client.run("ROLLBACK")
+    return outcomes
+
+
+def by_grpc(server, statements):
+    with server.connect("main") as connection:
+        return by_client(connection._client, statements)
+
+
+def by_grpc_past_errors(server, statements):
+    with server.connect("main") as connection:
+        return by_client(connection._client, statements, carry_on=True)
+
+
+def by_http(server, statements):
+    answer = Http(server.http_port, basic()).query(";".join(statements), changes=True).json
+    return [one | {"revision": 0} for one in answer["results"]], answer.get("error")
+
+
+def by_postgres(server, statements):
+    with port.connect(server) as connection:
+        connection.pgconn.send_query(";".join(statements).encode())
+        return [(one.command_status, one.error_message) for one in iter(connection.pgconn.get_result, None)]
+
+
+@pytest.mark.parametrize("send", [by_grpc, by_grpc_past_errors, by_http, by_postgres])
+@pytest.mark.parametrize("case", WRONG_ROWS)
+def test_a_series_behaves_like_its_statements(server, admin, send, case):
+    outcomes = []
+    for alias in (ALIAS, " " * len(ALIAS)):
+        admin.executescript(TABLES)
+        savepoints = calls_of(admin, "SAVEPOINT")
+        answers = send(server, script(WRONG_ROWS[case], alias))
+        assert (calls_of(admin, "SAVEPOINT") > savepoints) == (alias != ALIAS)
+        rows = admin.execute("SELECT * FROM t ORDER BY id").fetchall()
+        outcomes.append((repr(answers).replace(ALIAS, " " * len(ALIAS)), rows))
+    assert outcomes[0] == outcomes[1]
+    assert len(rows) == (61 if case in ("none", "expression") else 1)
+
+
+@pytest.mark.parametrize("carry_on", [False, True])
+@pytest.mark.parametrize("case", WRONG_ROWS)
+def test_a_series_in_embedded_mode(case, carry_on):
+    outcomes = []
+    for alias in (ALIAS, " " * len(ALIAS)):
+        with kvql.connect(":memory:", autocommit=True) as connection:
+            connection.executescript(TABLES)
+            answers = by_client(connection._client, script(WRONG_ROWS[case], alias), carry_on)
+            outcomes.append((answers, connection.execute("SELECT * FROM t ORDER BY id").fetchall()))
+    assert outcomes[0] == outcomes[1]
+
+
+@pytest.mark.parametrize("send", [by_grpc, by_http, by_postgres])
+def test_history_and_metrics_show_the_statements_as_written(server, admin, send):
+    admin.executescript(TABLES)
+    before = calls_of(admin, "INSERT INTO t VALUES")
+    send(server, script(WRONG_ROWS["none"], ""))
+    assert calls_of(admin, "INSERT INTO t VALUES") == before + 60
+    assert "INSERT INTO t VALUES (?, ?, ?, ?)" in admin.execute("SHOW HISTORY LIMIT 1").fetchone()
+
+
+@pytest.mark.parametrize("send", [by_grpc, by_http, by_postgres])
+def test_a_read_only_transaction_refuses_the_first_statement(server, admin, send):
+    admin.executescript(TABLES)
+    answers = [send(server, ["BEGIN READ ONLY", *script("(30, 0, 'x', 1)", one)[1:]]) for one in (ALIAS, " " * 5)]
+    assert repr(answers[0]).replace(ALIAS, " " * 5) == repr(answers[1])
+    assert "read-only" in repr(answers[1])
+
+
+# ── executemany of upserts ────────────────────────────────────────────────────────────────────────────────────────
+
+PLAIN = [(n, f"name {n}", n) for n in range(20, 80)]
+UPSERTS = {
+    "some rows exist": ("(id) DO UPDATE SET n = t.n + excluded.n", PLAIN),
+    "a key is repeated": ("(id) DO UPDATE SET n = t.n + excluded.n", [*PLAIN, (25, "name 25", 3), (70, "name 70", 3)]),
+    "a row fails its check": ("(id) DO UPDATE SET n = t.n * 30", PLAIN),
+    "some rows are skipped": ("(id) DO UPDATE SET n = 1 WHERE t.n % 2 = 0", PLAIN),
+    "all rows are skipped": ("DO NOTHING", [(n, f"name {n}", 5) for n in range(1, 41)]),
+    "another index conflicts": ("(name) DO UPDATE SET n = 7", [(n + 100, name, 1) for n, name, _ in PLAIN]),
+    "names are swapped": ("(id) DO UPDATE SET name = excluded.name", [(n, f"name {41 - n}", 0) for n in range(1, 41)]),
+    "a subquery sees earlier rows": ("(id) DO UPDATE SET n = (SELECT max(n) + 1 FROM t)", PLAIN),
+    "a parent comes later": ("(id) DO UPDATE SET boss = excluded.id + 30", PLAIN),
+}
+
+
+def upserted(connection, insert, rows, *, is_many):
+    """Return the number of written rows or the error, and the contents of the table."""
+    cursor = connection.cursor()
+    cursor.execute("BEGIN")
+    try:
+        if is_many:
+            cursor.executemany(insert, rows)
+        outcome = cursor.rowcount if is_many else sum(cursor.execute(insert, row).rowcount for row in rows)
+    except (kvql.Error, psycopg.Error) as e:
+        outcome = e.sqlstate, str(e).partition(", at rows[")[0].splitlines()[0]
+        cursor.execute("ROLLBACK")
+    contents = cursor.execute("SELECT * FROM t ORDER BY id").fetchall()
+    if isinstance(outcome, int):
+        cursor.execute("ROLLBACK")
+    return outcome, contents
+
+
+@pytest.mark.parametrize("is_postgres", [False, True])
+@pytest.mark.parametrize("case", UPSERTS)
+def test_merged_upserts_behave_like_separate_ones(server, admin, case, is_postgres):
+    clause, rows = UPSERTS[case]
+    insert = f"INSERT INTO t (id, name, n) VALUES (?, ?, ?) ON CONFLICT {clause}"
+    admin.executescript(f"{TABLES}; INSERT INTO t SELECT n, 0, 'name ' || n, n FROM generate_series(1, 40) AS s (n)")
+    with port.connect(server) if is_postgres else server.connect("main") as connection:
+        insert = insert.replace("%", "%%").replace("?", "%s") if is_postgres else insert
+        expected = upserted(connection, insert, rows, is_many=False)
+        for _ in range(2):  # the port only merges a statement that it has run before
+            assert upserted(connection, insert, rows, is_many=True) == expected
+
+
+def test_upserts_are_merged_unless_their_order_matters(admin):
+    admin.executescript(TABLES)
+    for clause, rollbacks in [("n = t.n + 1", 0), ("name = 'x' || excluded.id", 1), ("n = (random() * 9)::int", 1)]:
+        admin.execute("BEGIN")
+        before = calls_of(admin, "SAVEPOINT"), calls_of(admin, "ROLLBACK")
+        admin.executemany(
+            f"INSERT INTO t (id, name, n) VALUES (?, ?, ?) ON CONFLICT (id) DO UPDATE SET {clause}", PLAIN
+        )
+        admin.execute("COMMIT")
+        assert (calls_of(admin, "SAVEPOINT"), calls_of(admin, "ROLLBACK")) == (before[0] + 1, before[1] + rollbacks)
