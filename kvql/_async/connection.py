@@ -14,7 +14,6 @@ from kvql._async.watch import AsyncWatch
 from kvql.changes import Changes, of_table, summed
 from kvql.client.lane import TransactionState, is_write
 from kvql.client.open_blocks import BLOCKS, OpenBlock, Places, check_write
-from kvql.client.parse_cache import GET, GET_TEXT
 from kvql.client.rows import AsyncRows
 from kvql.client.tasks import AsyncClient
 from kvql.compiler import Given
@@ -31,6 +30,7 @@ from kvql.errors import (
     ProgrammingError,
     Warning,
 )
+from kvql.parse_cache import GET, GET_TEXT
 from kvql.result import Result
 from kvql.values import Json
 

@@ -15,7 +15,6 @@ from kvql._sync.watch import Watch
 from kvql.changes import Changes, of_table, summed
 from kvql.client.lane import TransactionState, is_write
 from kvql.client.open_blocks import BLOCKS, OpenBlock, Places, check_write
-from kvql.client.parse_cache import GET, GET_TEXT
 from kvql.client.rows import Rows
 from kvql.client.sync import Client
 from kvql.compiler import Given
@@ -32,6 +31,7 @@ from kvql.errors import (
     ProgrammingError,
     Warning,
 )
+from kvql.parse_cache import GET, GET_TEXT
 from kvql.result import Result
 from kvql.values import Json
 

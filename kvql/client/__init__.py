@@ -6,7 +6,6 @@ Start with ``opening``, which connects, and then read ``sync``, the client for t
 asyncio. Both are built on ``base``, and on ``lane``, which tracks the current namespace and transaction for a sequence
 of requests that run in order.
 
-- ``parse_cache`` avoids parsing the same text twice.
 - ``pipeline`` sends many statements without waiting for each one, and ``result_matching`` pairs the results with them.
 - ``rows`` reads the rows of a result, and ``events`` reads the events of a watch.
 - ``result_warnings`` emits a Python warning for a result that may be wrong.

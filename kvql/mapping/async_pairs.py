@@ -16,7 +16,6 @@ from kvql import ast, errors
 from kvql._async.connection import AsyncConnection
 from kvql._async.cursor import AsyncCursor, warn
 from kvql._async.transaction import AsyncAttempts
-from kvql.client.parse_cache import GET, GET_TEXT
 from kvql.client.rows import Row, as_python
 from kvql.compiler import Given
 from kvql.errors import Reason
@@ -44,6 +43,7 @@ from kvql.mapping.values import (
     with_floats,
 )
 from kvql.node import found
+from kvql.parse_cache import GET, GET_TEXT
 from kvql.result import Notice
 from kvql.support.imports import load
 from kvql.support.warning import emit

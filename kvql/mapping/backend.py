@@ -17,12 +17,12 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 from kvql import ast, errors
 from kvql.client import open_blocks
 from kvql.client.opening import access_of
-from kvql.client.parse_cache import GET_TEXT
 from kvql.dbapi import Attempts, Connection
 from kvql.hosts import greenlets
 from kvql.hosts.signals import Shield
 from kvql.mapping.blocks import CLOSED, Block, Held, TransactionBlock, outlived_error, undone_error
 from kvql.mapping.cancellation import ANSWER_S
+from kvql.parse_cache import GET_TEXT
 from kvql.pool import ConnectionPool
 
 if TYPE_CHECKING:

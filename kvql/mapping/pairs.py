@@ -17,7 +17,6 @@ from kvql import ast, errors
 from kvql._sync.connection import Connection
 from kvql._sync.cursor import Cursor, warn
 from kvql._sync.transaction import Attempts
-from kvql.client.parse_cache import GET, GET_TEXT
 from kvql.client.rows import Row, as_python
 from kvql.compiler import Given
 from kvql.errors import Reason
@@ -45,6 +44,7 @@ from kvql.mapping.values import (
     with_floats,
 )
 from kvql.node import found
+from kvql.parse_cache import GET, GET_TEXT
 from kvql.result import Notice
 from kvql.support.imports import load
 from kvql.support.warning import emit

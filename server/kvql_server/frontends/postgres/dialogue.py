@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 from kvql import ast, errors, parser
 from kvql.compiler import inserts
 from kvql.parser.literals import split
+from kvql.similar_texts import ListLengths
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.frontends.postgres import commands, insert_batches, wire
 from kvql_server.frontends.postgres.auto_parameterization import Similar
+from kvql_server.frontends.postgres.list_padding import PaddedQuery
 from kvql_server.frontends.postgres.portals import ALL, Portal
 from kvql_server.frontends.postgres.prepared import REPEATED_MAX, Prepared, parsed, types_of
 from kvql_server.frontends.postgres.session import Session
@@ -39,6 +42,9 @@ class Dialogue:
         """The number of further rows of a rejected batch, which must run one by one."""
         self._fresh: Prepared | None = None
         """The statement that was described last, if nothing has run since."""
+        self._lists = ListLengths()
+        self._padded: PaddedQuery | None = None
+        """The original of the unnamed statement, if that has a padded list."""
 
     async def answer(self, kind: str, body: bytes) -> None:
         session = self.session
@@ -62,7 +68,10 @@ class Dialogue:
         try:
             await step
         except Exception as e:  # noqa: BLE001 - an unexpected one is logged, and the client gets the id of the entry
-            self._connection.out += wire.failure(public(e, "a statement"))
+            error = public(e, "a statement")
+            if self._padded is not None:
+                self._padded.relocate(error)
+            self._connection.out += wire.failure(error)
             self._skips = self._connection.must_send = True
             if fails:
                 self.session.fail()
@@ -157,6 +166,27 @@ class Dialogue:
         session, (name, text, oids) = self.session, wire.read_parse(body)
         session.check_unused(name)
         session.keep(name, None)
+        if name:
+            await self._prepare(name, text, oids)
+        else:
+            await self._prepare_unnamed(text, oids)
+        self._connection.out += wire.PARSED
+
+    async def _prepare_unnamed(self, text: str, oids: tuple[int, ...]) -> None:
+        """Prepare the unnamed statement, with a padded list if that has had several lengths."""
+        self._padded = None
+        padded = PaddedQuery.of(text, oids)
+        if padded is not None and self._lists.varies(padded.list):
+            with suppress(errors.Error):  # the original text gives the error its position
+                await self._prepare("", padded.padded_text, padded.padded_oids)
+                self._padded = padded
+                return
+        statement = await self._prepare("", text, oids)
+        if padded is not None and padded.suits(statement):
+            self._lists.note(padded.list)
+
+    async def _prepare(self, name: str, text: str, oids: tuple[int, ...]) -> Prepared:
+        session = self.session
         if (known := session.recent.get((text, oids))) is not None:
             statement = await known.renewed(session)
         elif (shared := await self._similar.shared(text, oids)) is not None:
@@ -168,12 +198,24 @@ class Dialogue:
             self._similar.share(statement, oids)
         session.keep(name, statement)
         self._fresh = self._remembered(statement, oids)
-        self._connection.out += wire.PARSED
+        return statement
+
+    async def _remove_padding(self) -> None:
+        """Make the unnamed statement the one that the client has sent."""
+        if self._padded is not None and "" in self.session.statements:
+            await self._prepare("", self._padded.text, self._padded.oids)
+        self._padded = None
 
     async def bind(self, body: bytes) -> None:
         session = self.session
         work = None if len(body) <= _INLINE_BYTES else await session.new_work()
         bind = wire.read_bind(body) if work is None else await work.aside(wire.read_bind, body)
+        if self._padded is not None and not bind.statement:
+            if (padded := self._padded.bind(bind)) is not None:
+                bind = padded
+            else:
+                await self._remove_padding()
+                work = work and await session.new_work()
         statement, rules = session.statement(bind.statement), session.rules
         if not bind.portal and "" in session.portals:
             session.close_portal("")  # it is replaced even if the new statement fails, or needs no portal
@@ -286,6 +328,8 @@ class Dialogue:
                 portal.columns = await commands.columns_before(session, portal.statement)
             portal.describe()
             return
+        if not name:
+            await self._remove_padding()
         statement = session.statement(name)
         if statement is not self._fresh:
             await statement.check_columns(session)

@@ -17,7 +17,7 @@ from kvql_server.executor.prepared.deferred_counters import Postponed
 from kvql_server.frontends.local import single_writer_lock
 
 import kvql
-from kvql.client.parse_cache import Texts
+from kvql.parse_cache import Texts
 from tests import preloaded
 
 ADD = "UPDATE t SET n = n + 1 WHERE id = 1"

@@ -19,6 +19,7 @@ GET: Final = ast.Get((ast.Param(0),))
 of each key that is not found."""
 GET_TEXT: Final = "\0get"
 """Takes the place of its text."""
+SQL_VERBS: Final = frozenset({"SELECT", "INSERT", "UPDATE", "DELETE"})
 _PLANNED: Final = frozenset({"select", "insert", "update_rows", "delete_rows"})
 _TEXTS_MAX: Final = 512
 _LENGTH_MAX: Final = 4096
