@@ -7,6 +7,7 @@ end with the error. For JSON and CSV the connection is cut, because their reader
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from itertools import chain
 from typing import Any, Final
 
 import msgspec
@@ -33,6 +34,8 @@ HELD_BYTES: Final = 1 << 20
 _SENT_REASONS: Final = (Reason.CHANGES_CANCEL_OUT, Reason.EXPIRY_CHANGES, Reason.MEMBERS_NOT_SHOWN)
 """The reasons of the notices that the console has to recognize."""
 _PIECE_BYTES: Final = 1 << 17
+_NATIVE: Final = frozenset({str, bool, type(None)})
+"""The types that msgspec writes as both forms of values require. The plain form also has its integers."""
 _EVENT: Final = '{"event":%s,"revision":%s,"key":%s,"old_value":%s,"value":%s,"by":%s}'
 _MEMBER_EVENT: Final = _EVENT[:-1] + ',"member":%s,"score":%s}'
 _STATUS: Final = {
@@ -170,12 +173,19 @@ class Results(Answer):
         start = ",{" if self._results else '{"results":[{'
         return start if columns is None else f'{start}"columns":{_columns(columns)},"rows":['
 
-    def _lists(self, rows: Sequence[Row]) -> list[str]:
-        value = self._value
-        return [",".join(map(value, row)) for row in rows]
+    def _encodable(self, rows: Sequence[Row]) -> Sequence[Row]:
+        """Return the rows for msgspec. Columns that it would spell differently are converted to JSON beforehand."""
+        native = _NATIVE if self._is_exact else _NATIVE | {int}
+        if native.issuperset(map(type, chain.from_iterable(rows))):
+            return rows
+        columns = [
+            column if native.issuperset(map(type, column)) else map(msgspec.Raw, map(self._value, column))
+            for column in zip(*rows, strict=True)
+        ]
+        return list(zip(*columns, strict=True))
 
     def _rows(self, rows: Sequence[Row], *, is_first: bool) -> str:
-        return f"{'' if is_first else ','}[{'],['.join(self._lists(rows))}]"
+        return ("" if is_first else ",") + dumps(self._encodable(rows))[1:-1]
 
     def _tail(self, end: dict[str, Any]) -> str:
         closing, self._closing = self._closing, ""
@@ -212,7 +222,7 @@ class Lines(Results):
         return "" if columns is None else f'{{"columns":{_columns(columns)}}}\n'
 
     def _rows(self, rows: Sequence[Row], *, is_first: bool) -> str:
-        return "[" + "]\n[".join(self._lists(rows)) + "]\n"
+        return msgspec.json.Encoder().encode_lines(self._encodable(rows)).decode()
 
     def _tail(self, end: dict[str, Any]) -> str:
         return dumps(end) + "\n"

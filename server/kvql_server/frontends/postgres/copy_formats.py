@@ -136,9 +136,18 @@ class Format:
         field = self._in_quotes.sub(lambda found: self._doubled.sub(rb"\1", found[1]), field)
         return None if field == self._null and at in self._nullable else field
 
-    def message(self, cells: Cells, *, is_header: bool = False) -> bytes:
-        fields = [self._written(cell, at in self._quoted and not is_header) for at, cell in enumerate(cells)]
-        return wire.message(b"d", self._delimiter.join(fields) + b"\n")
+    def messages(self, columns: Sequence[Cells], *, is_header: bool = False) -> bytes:
+        """Return a CopyData message for each row, given the cells of each column."""
+        fields = [self._column(cells, at in self._quoted and not is_header) for at, cells in enumerate(columns)]
+        lines = map(self._delimiter.join, zip(*fields, strict=True))
+        return b"".join([wire.message(b"d", line + b"\n") for line in lines])
+
+    def _column(self, cells: Cells, is_forced: bool) -> list[bytes]:
+        """Return the fields for some cells. One search usually shows that none of them needs escapes or quotes."""
+        is_ambiguous = self.is_csv and (is_forced or self._null in cells or b"\\." in cells)
+        if is_ambiguous or self._special.search(b"".join(filter(None, cells))):
+            return [self._written(cell, is_forced) for cell in cells]
+        return [self._null if cell is None else cell for cell in cells]
 
     def _written(self, cell: bytes | None, is_forced: bool) -> bytes:
         if cell is None:

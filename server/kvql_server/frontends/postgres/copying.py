@@ -71,13 +71,13 @@ async def _send(source: Portal, options: dict[str, Any]) -> int:
     def encode(rows: Sequence[Row]) -> bytes:
         nonlocal head
         if not form.is_binary:
-            return b"".join(map(form.message, zip(*shape.cells(rows), strict=True)))
+            return form.messages(shape.cells(rows))
         first, head = head + shape.messages(rows[:1])[5:], b""  # clients expect the head with the first row
         return wire.message(b"d", first) + shape.messages(rows[1:], b"d")
 
     connection.out += wire.copy_begins(b"H", len(form.names), form.is_binary)
     if form.has_header:
-        connection.out += form.message([name.encode() for name in form.names], is_header=True)
+        connection.out += form.messages([[name.encode()] for name in form.names], is_header=True)
     while not source.is_past_end:
         await connection.send()
         await source.send(ALL, encode)

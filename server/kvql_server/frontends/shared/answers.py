@@ -38,18 +38,31 @@ def chunks(rows: Sequence[tuple[Any, ...]], bytes_max: int) -> Iterator[Sequence
     if len(rows) == 1:
         yield rows
         return
-    start, size = 0, 0
-    for at, row in enumerate(rows):
-        weight = 0
-        for cell in row:
-            kind = type(cell)
-            weight += 4 * len(cell) + 4 if kind is str or kind is bytes else len(cell.text) + 4 if kind is Json else 12
-        if size and (size + weight > bytes_max or at - start >= _ROWS_MAX):
-            yield rows[start:at]
-            start, size = at, 0
-        size += weight
-    if start < len(rows):
-        yield rows[start:]
+    start = 0
+    count = _ROWS_MAX
+    while start < len(rows):
+        part = rows[start : start + count]
+        weight = sum(map(_weight, zip(*part, strict=True)))
+        if weight <= bytes_max or len(part) == 1:
+            yield part
+            start += len(part)
+        # Aim a little below the limit, so that rows of the same size are rarely weighed twice.
+        fitting = int(0.9 * len(part) * bytes_max / max(1, weight))
+        count = max(1, min(fitting, 4 * len(part), _ROWS_MAX))
+
+
+def _weight(column: Sequence[Any]) -> int:
+    """Estimate the bytes of some values in a message. Most columns need no loop in Python."""
+    kinds = set(map(type, column))
+    if kinds.isdisjoint((str, bytes, Json)):
+        return 12 * len(column)
+    if kinds <= {str, bytes, type(None)}:
+        return 4 * sum(map(len, filter(None, column))) + 4 * len(column)
+    weight = 0
+    for cell in column:
+        kind = type(cell)
+        weight += 4 * len(cell) + 4 if kind is str or kind is bytes else len(cell.text) + 4 if kind is Json else 12
+    return weight
 
 
 def fill_rows(
