@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Callable, Collection, Iterable
 from fnmatch import fnmatchcase
+from functools import lru_cache
 from typing import Final
 
 from starlette.datastructures import Headers
@@ -65,11 +66,16 @@ class Guard:
 
     def _is_own(self, host: str) -> bool:
         name = host[1:].partition("]")[0] if host.startswith("[") else host.partition(":")[0].removesuffix(".")
-        try:
-            ipaddress.ip_address(name)
-        except ValueError:
-            return name == "localhost" or any(fnmatchcase(name, own.lower()) for own in self._hosts())
-        return True
+        return name == "localhost" or _is_address(name) or any(fnmatchcase(name, own.lower()) for own in self._hosts())
+
+
+@lru_cache(maxsize=16)
+def _is_address(name: str) -> bool:
+    try:
+        ipaddress.ip_address(name)
+    except ValueError:
+        return False
+    return True
 
 
 def _is_browser(headers: Headers) -> bool:

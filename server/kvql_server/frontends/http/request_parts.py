@@ -129,7 +129,7 @@ def _invalid(what: str, error: Exception) -> Error:
 
 def query(request: Request, body: bytes) -> Query:
     """Return what a request asks for. Its body is a JSON object, or the statements; those never begin with a brace."""
-    asked = options(request, Query)
+    asked = options(request, Query) if request.scope["query_string"] else Query()
     try:
         text = "".join(texts.decoded(io.BytesIO(body)))
     except Error as e:

@@ -126,7 +126,8 @@ class Site:
             )
             completed = 0
             try:
-                async with aclosing(text_statements.in_turns(statements, work, alone=True)) as each:
+                each = text_statements.in_turns(statements, work, alone=True, cache=caller.text_cache)
+                async with aclosing(each):
                     async for number, one, is_last in each:
                         if one.request.HasField("watch") and not one.request.mode:
                             raise one.refuse("WATCH is not supported on this endpoint", "use GET /v1/watch")

@@ -26,6 +26,7 @@ from kvql_server.frontends.http.metrics import Metrics
 from kvql_server.frontends.http.store_access import Caller, Credentials, Events, StoreAccess
 from kvql_server.frontends.shared import text_statements
 from kvql_server.frontends.shared.session import LaneSession
+from kvql_server.frontends.shared.text_cache import TextCache
 from kvql_server.request.sessions import FORCE_S
 from kvql_server.statements.admin import status
 from kvql_server.statements.watching.watcher import Watching
@@ -37,6 +38,8 @@ if TYPE_CHECKING:
     from kvql_server.frontends.grpc.calls import Service
 
 _KNOWN_MAX: Final = 10_000
+_TEXT_CACHES_MAX: Final = 16
+"""The number of users whose statements are remembered. A full cache takes a few megabytes."""
 
 
 class _Context(NamedTuple):
@@ -65,6 +68,7 @@ class Served(StoreAccess):
         self._key = secrets.token_bytes(32)
         self._known: Recent[tuple[str, str], bytes] = Recent(_KNOWN_MAX)
         """For each user and address, a digest of the last right password and of its stored hash."""
+        self._text_caches: Recent[str, TextCache] = Recent(_TEXT_CACHES_MAX)
 
     @property
     def role(self) -> str:  # type: ignore[override]  # it is never set
@@ -85,6 +89,7 @@ class Served(StoreAccess):
             principal = await self._check_password(credentials.user, credentials.secret, connection.peer)
         confirm = None if service.executor.peers is None else partial(self._confirm, credentials, connection.peer)
         call = _Call(service, principal, claims, connection, confirm)
+        call.text_cache = self._text_caches[call.user] = self._text_caches.get(call.user) or TextCache()
         call.account.check()
         service.enter(call)
         try:

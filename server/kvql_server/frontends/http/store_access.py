@@ -12,6 +12,7 @@ from kvql.result import Notice, Result
 from kvql_server.executor import Work
 from kvql_server.frontends.http.listener import Connection
 from kvql_server.frontends.http.metrics import Metrics
+from kvql_server.frontends.shared.text_cache import TextCache
 from kvql_server.frontends.shared.text_statements import TextStatement
 from kvql_server.system.settings import Settings
 
@@ -39,6 +40,7 @@ class Caller(ABC):
     user: str
     work: Work
     """The deadline of the statements that run now."""
+    text_cache: TextCache | None = None
 
     async def confirm_login(self) -> None:
         """Check the credentials against the newest state of a store that several servers share.

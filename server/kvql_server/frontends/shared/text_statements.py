@@ -35,6 +35,7 @@ from kvql_server.request import idempotency
 
 if TYPE_CHECKING:
     from kvql.compiler.inserts import Series
+    from kvql_server.frontends.shared.text_cache import TextCache
 
 INLINE_MAX: Final = 1024
 """The maximum length, in characters, of a text that is parsed without a thread. This takes a millisecond. Longer texts
@@ -62,7 +63,8 @@ class _Script:
 @dataclass(frozen=True, slots=True)
 class TextStatement:
     """One statement of a request that was sent as text: its syntax tree, and the request made from it. The tree is kept
-    to find the position of errors in the text. A typed request has no tree and no text."""
+    to find the position of errors in the text. A typed request has no tree and no text. A request from a
+    ``TextCache`` has only the text."""
 
     statement: Statement | None
     request: pb.Request
@@ -75,10 +77,12 @@ class TextStatement:
         return errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=span)
 
 
-def requests(request: pb.Request, work: Work | None = None, *, alone: bool = False) -> list[TextStatement]:
+def requests(
+    request: pb.Request, work: Work | None = None, *, alone: bool = False, cache: TextCache | None = None
+) -> list[TextStatement]:
     """Parse a text with any number of statements, and return a request for each of them. Raises error 42601 for a
     syntax error. Stops if ``work`` is cancelled. With ``alone``, raises error 0A000 if a transaction does not begin and
-    end in the text."""
+    end in the text. Only the event loop may pass a ``cache``."""
     # import the parser only here, because most servers never need it
     from kvql.compiler import Parameters, compile_statement
     from kvql.parser import statements
@@ -93,7 +97,13 @@ def requests(request: pb.Request, work: Work | None = None, *, alone: bool = Fal
     text = command.text
     out: list[TextStatement] = []
     try:
-        parameters = Parameters(*_parameters(command), python=False)
+        places, names = _parameters(command)
+        if cache is not None and (single := cache.request(text, names or places)) is not None:
+            _copy_envelope(request, single)
+            out.append(TextStatement(None, single, text))
+            _give_keys(request, out, alone=alone or request.standalone)
+            return out
+        parameters = Parameters(places, names, python=False)
         used = False
         for statement in statements(text, None if work is None else work.check):
             if len(out) == STATEMENTS_MAX:
@@ -104,16 +114,9 @@ def requests(request: pb.Request, work: Work | None = None, *, alone: bool = Fal
                     span=statement.span,
                 )
             single = compile_statement(statement, parameters)
-            single.namespace = "" if used else request.namespace
-            single.comment = single.comment or request.comment
-            single.application = request.application
-            single.session_comment = request.session_comment
-            single.call_id = request.call_id
-            single.needs_namespace = request.needs_namespace
-            single.tell_expiry = request.tell_expiry
-            single.has_parameters = bool(command.parameters.types)
-            if request.HasField("resume"):
-                single.resume = request.resume
+            _copy_envelope(request, single)
+            if used:
+                single.namespace = ""
             used = used or single.WhichOneof("command") == "use"
             out.append(TextStatement(statement, single, text))
         parameters.finish(statement.span if out else None)
@@ -129,6 +132,20 @@ def requests(request: pb.Request, work: Work | None = None, *, alone: bool = Fal
             out.pop()
         raise e.at(None, text)
     return out
+
+
+def _copy_envelope(request: pb.Request, single: pb.Request) -> None:
+    """Give one statement of a text the settings of the whole request."""
+    single.namespace = request.namespace
+    single.comment = single.comment or request.comment
+    single.application = request.application
+    single.session_comment = request.session_comment
+    single.call_id = request.call_id
+    single.needs_namespace = request.needs_namespace
+    single.tell_expiry = request.tell_expiry
+    single.has_parameters = bool(request.text.parameters.types)
+    if request.HasField("resume"):
+        single.resume = request.resume
 
 
 def _give_keys(request: pb.Request, statements: list[TextStatement], *, alone: bool) -> None:
@@ -181,7 +198,7 @@ def _check_alone(statements: list[TextStatement], request: pb.Request) -> None:
 
 
 async def in_turns(
-    request: pb.Request, work: Work, *, alone: bool = False
+    request: pb.Request, work: Work, *, alone: bool = False, cache: TextCache | None = None
 ) -> AsyncGenerator[tuple[int, TextStatement, bool], None]:
     """Yield the statements of a request. Each comes with its number, which starts at 0, and with whether it is the last
     one. Other requests can run in between, also while a long text is parsed.
@@ -195,7 +212,7 @@ async def in_turns(
         yield 0, typed, True
         return
     if len(request.text.text) <= INLINE_MAX and request.text.ByteSize() <= _INLINE_BYTES_MAX:
-        left = requests(request, alone=alone)
+        left = requests(request, alone=alone, cache=cache)
     else:
         left = await work.aside(partial(requests, request, work, alone=alone))
     left.reverse()
@@ -253,8 +270,8 @@ async def carry_out(
             work.is_done = bool(script.outcomes) or outcome.columns is not None
             return outcome
     try:
-        # a query may need its transaction, as that of a cursor does
-        if lane.account is not None and steps is None and not one.request.HasField("select"):
+        # the query of a cursor needs its transaction
+        if lane.account is not None and steps is None and work.on_result is None:
             short = await fast_requests.carry_out(executor, one.request, lane, principal, work)
             if short is not None:
                 return short
@@ -302,9 +319,11 @@ async def merged_result(
 
 def located(error: Error, one: TextStatement) -> Error:
     """Add to an error of the executor its position in the text, unless clients would then print a secret value."""
-    if error.span is None and one.statement is not None and not error.facts.get("is_secret"):
+    if error.span is None and (one.statement or one.text) and not error.facts.get("is_secret"):
         from kvql.compiler.error_positions import span_of
+        from kvql.parser import parse
 
-        span = span_of(one.statement, error.item, error.part, dialect=dialect_of(one.request))
-        error.at(span or one.statement.span, one.text)
+        statement = one.statement or parse(one.text or "")[0]
+        span = span_of(statement, error.item, error.part, dialect=dialect_of(one.request))
+        error.at(span or statement.span, one.text)
     return error
