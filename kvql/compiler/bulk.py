@@ -7,8 +7,9 @@ does so for ``executemany``, which executes one statement with many rows of para
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeGuard, cast
 
@@ -238,7 +239,10 @@ class RowRuns:
     get the requests for the rows before it.
     """
 
-    def __init__(self, statement: ast.Statement, rows: Iterable[Given]) -> None:
+    def __init__(
+        self, statement: ast.Statement, rows: Iterable[Given], compile_row: Callable[[Given], pb.Request] | None = None
+    ) -> None:
+        self._compile_row = compile_row or partial(compile_statement, statement)
         self._statement = statement
         self._rows = rows
         self._next = 0
@@ -251,7 +255,7 @@ class RowRuns:
             return
         for index, row in enumerate(self._rows):
             try:
-                request = compile_statement(self._statement, row)
+                request = self._compile_row(row)
             except Error as e:
                 e.statement = index
                 yield e

@@ -86,7 +86,7 @@ class DirectCalls:
         step: Callable[[float], bool],
         hands_over: bool,
     ) -> Result | SessionExchange | None:
-        """Execute a statement outside a transaction. Return None if nothing was sent.
+        """Execute a statement. Return None if nothing was sent.
 
         If the call was handed over, return its exchange. ``step`` runs one callback of the event loop, or waits for the
         given number of seconds. It returns False if the time has passed, or if the caller was interrupted.
@@ -99,7 +99,8 @@ class DirectCalls:
         if statement.is_direct is None:
             statement.is_direct = _is_suitable(statement)
             statement.may_be_large = may_be_large(statement.definition)
-        if statement.may_be_large and not hands_over:
+        is_detached = statement.may_be_large and not conversation.in_transaction(lane)
+        if is_detached and not hands_over:
             return None
         if not statement.is_direct or statement.number not in conversation.prepared.confirmed:
             return None
@@ -109,7 +110,7 @@ class DirectCalls:
             return None
         call.lane = lane
         call.prepared = statement.number
-        if statement.may_be_large:
+        if is_detached:
             detach(call)
         conversation.begin_direct(batch, call, writes=statement.writes)
         try:

@@ -129,6 +129,8 @@ class PreparedStatements:
         call.lane = request.lane
         call.prepared = number
         call.parameters.CopyFrom(request.parameters)
+        if request.on_error:
+            call.on_error = request.on_error
         if request.deadline_ms:
             call.deadline_ms = request.deadline_ms
         if request.repeat_key:

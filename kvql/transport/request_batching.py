@@ -339,12 +339,12 @@ class Conversation:
         """Return whether nothing is pending, so that a request of ``lane`` may bypass the queue."""
         if self._flight or self._held or self.buffered or self.has_work or self.prepared.has_changes:
             return False
-        return not (self._resume_later or lane in self._transactions or lane in self._dead_lanes)
+        return not (self._resume_later or lane in self._dead_lanes)
 
     def begin_direct(self, batch: pb.ClientBatch, call: pb.Request, *, writes: bool) -> None:
         """Complete a message whose only request is ``call``. Follow this with ``end_direct`` or ``adopt``."""
         call.id = next(self._ids)
-        if writes:
+        if writes and call.lane not in self._transactions:  # a transaction is lost together with its connection
             self.repeats.lend(call)
         batch.sends_during_waits = True
         if self.own_writes.revision:

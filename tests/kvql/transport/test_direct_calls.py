@@ -18,6 +18,7 @@ from kvql import errors
 from kvql.client.base import BaseClient
 from kvql.client.event_loop import Loop
 from kvql.transport import direct_calls
+from kvql.transport.prepared import PreparedStatements
 from kvql.transport.request_batching import Conversation
 from tests.server.here import serving
 from tests.servers import WAIT_S
@@ -345,3 +346,68 @@ def test_repeated_reads_are_counted(con):
     for _ in range(10):
         con.execute("GET ?", ["a"])
     assert calls() == before + 10
+
+
+# ── inside a transaction ──────────────────────────────────────────────────────────────────────────────────────────
+
+
+def test_calls_in_a_transaction_start_no_task(con, monkeypatch):
+    con.execute("BEGIN")
+    tasks = count(monkeypatch, Loop, "_run")
+    assert [con.execute(ADD, [1]).fetchone()[0] for _ in range(3)] == [1, 2, 3]
+    assert not tasks
+    with pytest.raises(kvql.ProgrammingError):
+        con.execute(ADD, [b"bytes"])
+    with pytest.raises(kvql.Error, match="transaction is aborted"):
+        con.execute(ADD, [1])
+    con.execute("ROLLBACK")
+    assert con.get("n") == 0
+
+
+def test_a_large_result_in_a_transaction_has_its_writes(con):
+    query = "SELECT key FROM main WHERE key > ? ORDER BY key"
+    for _ in range(WARM):
+        con.execute(query, ["x"]).fetchall()
+    con.execute("BEGIN")
+    con.execute("INSERT INTO main SELECT 'x' || n, n FROM generate_series(1, 5000) AS s (n)")
+    assert len(con.execute(query, ["x"]).fetchall()) == 5000
+
+
+@pytest.mark.guarantee("retries")
+def test_a_lost_answer_ends_the_transaction(con, monkeypatch):
+    con.execute("BEGIN")
+    con.execute(ADD, [1])
+    adopted = count(monkeypatch, Conversation, "adopt")
+    answer = Session._answer
+
+    async def lose(self, *_):
+        monkeypatch.setattr(Session, "_answer", answer)
+        self.end(errors.error(errors.CONNECTION_LOST, "cut"))
+
+    monkeypatch.setattr(Session, "_answer", lose)
+    with pytest.raises(kvql.OperationalError, match="rolled back"):
+        con.execute(ADD, [1])
+    assert len(adopted) == 1
+    with pytest.raises(kvql.Error, match="ignored until ROLLBACK"):
+        con.execute(ADD, [1])
+    con.execute("ROLLBACK")
+    assert con.get("n") == 0
+
+
+@pytest.mark.parametrize("is_script", [False, True])
+def test_a_pipeline_of_prepared_calls_shares_messages_and_stops_at_its_error(con, monkeypatch, is_script):
+    update = "UPDATE main SET value = value + 300 / ? WHERE key IN ('n', 'other')"
+    divisors = [300] * 500 + [0] + [300] * 50
+    calls = count(monkeypatch, PreparedStatements, "send_call")
+    batches = count(monkeypatch, Conversation, "_load")
+    con.execute("BEGIN")
+    with pytest.raises(kvql.DataError, match="division by zero") as caught:
+        if is_script:
+            con.executescript(";".join([update.replace("?", str(one)) for one in divisors]))
+        else:
+            con.executemany(update, [[one] for one in divisors])
+    assert caught.value.statement == 500
+    assert caught.value.source[caught.value.span.start :].startswith("300 / " + ("0" if is_script else "?"))
+    assert len(calls) > 400
+    assert len(batches) < 40
+    con.execute("ROLLBACK")

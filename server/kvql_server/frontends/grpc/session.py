@@ -265,11 +265,14 @@ class Session(OpenSession):
             if (state := self._lanes.get(number)) is not None:
                 state.stopped = False
         turn_ends_s = time.monotonic() + TURN_S
+        is_awaited = False  # the answers to a pipeline can wait for the end of its batch, and share a message
         for request in batch.requests[:]:  # a slice is faster to iterate over
             if time.monotonic() > turn_ends_s:
-                self._wake_writer.set()
+                if is_awaited:
+                    self._wake_writer.set()
                 await self._scheduler.wait(first=False)
                 turn_ends_s = time.monotonic() + TURN_S
+            is_awaited = is_awaited or request.on_error != pb.ON_ERROR_STOP
             await self._accept(request, batch.waited_ms, is_large=in_pieces and len(batch.requests) == 1)
             if not self._room.is_set():
                 self._wake_writer.set()
