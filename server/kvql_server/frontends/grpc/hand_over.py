@@ -20,7 +20,7 @@ from typing import Any, Final, TypeAlias
 
 from kvql.result import Result
 from kvql_server.executor import Lane, Pages, Work
-from kvql_server.frontends.shared.answers import chunks
+from kvql_server.frontends.shared.answers import CHUNK_ROWS_MAX, weight_of
 from kvql_server.request.pages import pages_of
 
 Row: TypeAlias = tuple[Any, ...]
@@ -47,11 +47,13 @@ class StartedQuery:
 
         A slow scan that keeps finding rows counts as large, so that its client gets the first rows early.
         """
+        weight = 0
         try:
             async for page in self._pages:
                 is_slow = bool(self.first_rows and page) and time.monotonic() - self.work.begun_s > FIRST_ROWS_S
                 self.first_rows += page
-                if is_slow or (page and len(next(chunks(self.first_rows, chunk_bytes))) < len(self.first_rows)):
+                weight += weight_of(page)
+                if is_slow or len(self.first_rows) > (CHUNK_ROWS_MAX if weight <= chunk_bytes else 1):
                     return False
                 self.work.check()
         except BaseException:

@@ -18,7 +18,7 @@ from kvql_server.statements.watching.events import InitialPairs
 from kvql_server.statements.watching.positions import Progress
 from kvql_server.statements.watching.whole_pairs import encode_whole
 
-_ROWS_MAX: Final = 2048
+CHUNK_ROWS_MAX: Final = 2048
 ANSWER_BYTES: Final = 24
 """The maximum size of an answer without its rows, in bytes."""
 SPARE_BYTES: Final = 65_536
@@ -39,20 +39,24 @@ def chunks(rows: Sequence[tuple[Any, ...]], bytes_max: int) -> Iterator[Sequence
         yield rows
         return
     start = 0
-    count = _ROWS_MAX
+    count = CHUNK_ROWS_MAX
     while start < len(rows):
         part = rows[start : start + count]
-        weight = sum(map(_weight, zip(*part, strict=True)))
+        weight = weight_of(part)
         if weight <= bytes_max or len(part) == 1:
             yield part
             start += len(part)
         # Aim a little below the limit, so that rows of the same size are rarely weighed twice.
         fitting = int(0.9 * len(part) * bytes_max / max(1, weight))
-        count = max(1, min(fitting, 4 * len(part), _ROWS_MAX))
+        count = max(1, min(fitting, 4 * len(part), CHUNK_ROWS_MAX))
 
 
-def _weight(column: Sequence[Any]) -> int:
-    """Estimate the bytes of some values in a message. Most columns need no loop in Python."""
+def weight_of(rows: Sequence[tuple[Any, ...]]) -> int:
+    """Estimate the bytes of some rows in a message."""
+    return sum(map(_column_weight, zip(*rows, strict=True)))
+
+
+def _column_weight(column: Sequence[Any]) -> int:
     kinds = set(map(type, column))
     if kinds.isdisjoint((str, bytes, Json)):
         return 12 * len(column)
