@@ -133,7 +133,8 @@ class Dialogue:
     async def _insert_series(self, first: Prepared, series: inserts.Series) -> bool:
         """Run a series of INSERTs as one statement and answer each of them, or return False."""
         session = self.session
-        if not is_worth_merging(series, session.lane) or session.backend.stopping:
+        # a client's own time limit is meant for each statement
+        if not is_worth_merging(series, session.lane) or session.has_own_limit or session.backend.stopping:
             return False
         session.last = first
         each = await series.run(session.execute, first.compiled(session, ()).request)

@@ -219,8 +219,6 @@ class Bulk(Client):
 
 
 class Http(Client):
-    fast = ("update_rows",)
-
     def connect(self, store):
         return http.client.HTTPConnection("127.0.0.1", store.http_port(), timeout=WAIT_S)
 
