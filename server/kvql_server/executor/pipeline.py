@@ -94,6 +94,8 @@ class Pipeline:
                     rule(statement)
                 except rules.NeedsTables:
                     await statement.find_tables()
+                    if stamp is not None:
+                        stamp.has_read_catalog = True
                     rule(statement)
 
     def authorize_reuse(self, call: Call, redis_command: str = "") -> PolicyStamp:

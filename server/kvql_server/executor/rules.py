@@ -68,7 +68,8 @@ class Submission(Struct):
         """All tables and namespaces that the statement uses, including those in subqueries and behind views.
 
         This leaves out tables that it reaches only through a foreign key or CASCADE, and those that a statement about
-        whole commits finds in the history. Redis's MOVE, COPY and FLUSHALL are submitted once for each database.
+        whole commits finds in the history. Redis's MOVE, COPY and FLUSHALL are submitted once for each database,
+        each time as a write.
         """
         if self._namespaces is None:
             raise NeedsTables

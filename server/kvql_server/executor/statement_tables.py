@@ -41,7 +41,11 @@ def named_by_command(request: pb.Request, current: str) -> set[str]:
             return {command.namespace or current, *command.others}
         case pb.DropCommand() | pb.LockCommand():
             return set(command.names)
-        case pb.AlterCommand() | pb.CommentCommand() | pb.CreateViewCommand() | pb.RefreshViewCommand():
+        case pb.AlterCommand():
+            return {command.name, *[one.new_name for one in command.actions if one.action == pb.Alteration.RENAME]}
+        case pb.RestoreNamespaceCommand():
+            return {command.namespace, command.name or command.namespace}
+        case pb.CommentCommand() | pb.CreateViewCommand() | pb.RefreshViewCommand():
             return {command.name}
         case pb.TransferCommand():
             return {current, command.namespace or current}
@@ -51,7 +55,9 @@ def named_by_command(request: pb.Request, current: str) -> set[str]:
 
 
 async def behind_views(call: Call, names: Iterable[str]) -> frozenset[str]:
-    """Return the names together with all that their views read. A materialized view counts as a plain table."""
+    """Return the names together with all that their views read, and with the tables of their indexes. A materialized
+    view counts as a plain table."""
+    may_be_index = call.request.WhichOneof("command") in ("drop", "alter", "comment_on")
     found: set[str] = set()
     pending = list(names)
     with ExitStack() as stack:
@@ -66,4 +72,8 @@ async def behind_views(call: Call, names: Iterable[str]) -> frozenset[str]:
             record = await call.access.catalog.namespace(transaction, name)
             if record is not None and record.view is not None:
                 pending += record.view.reads
+            elif record is None and may_be_index:
+                index = name.rpartition(".")[2]
+                tables = await call.access.catalog.namespaces(transaction)
+                pending += [table for table, other in tables if any(one.name == index for one in other.indexes)]
     return frozenset(found)

@@ -49,7 +49,7 @@ class PolicyStamp:
     on, so there is no list of such settings to maintain.
     """
 
-    __slots__ = ("is_reusable", "settings", "version")
+    __slots__ = ("has_read_catalog", "is_reusable", "settings", "version")
 
     def __init__(self, policy: Policy) -> None:
         self.version = policy.version
@@ -57,6 +57,8 @@ class PolicyStamp:
         self.settings = cast(Settings, _RecordedSettings(policy.settings))
         self.is_reusable = True
         """False if each execution of the statement must be authorized separately."""
+        self.has_read_catalog = False
+        """Whether a rule has looked up the statement's tables. ``holds`` doesn't check those."""
 
     def holds(self, policy: Policy) -> bool:
         """Return whether the settings that were read still have the same values."""

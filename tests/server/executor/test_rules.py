@@ -74,6 +74,8 @@ async def test_only_the_execution_has_the_values(stages):
         ("DROP TABLE a, b", "a b", "a b"),
         ("LOCK TABLE a, b", "a b", ""),
         ("ALTER TABLE a ADD COLUMN n int", "a", "a"),
+        ("ALTER TABLE a RENAME TO n", "a n", "a n"),
+        ("RESTORE NAMESPACE old AS n", "old n", "old n"),
         ("COMMENT ON TABLE a IS 'text'", "a", "a"),
         ("REFRESH MATERIALIZED VIEW m", "m", "m"),
         ("CREATE VIEW n AS SELECT * FROM v", "n v a", "n"),
@@ -87,6 +89,13 @@ async def test_a_rule_sees_every_table(stages, text, namespaces, targets):
     stages.refuse(lambda statement: statement.targets is None)
     statement = await submission(stages, text)
     assert (statement.namespaces, statement.targets) == (set(namespaces.split()), set(targets.split()))
+
+
+@pytest.mark.parametrize("text", ["DROP INDEX i", "ALTER INDEX i RENAME TO j", "COMMENT ON INDEX i IS 'text'"])
+async def test_a_rule_sees_the_table_of_an_index(stages, text):
+    await stages.run(*SCHEMA, "CREATE INDEX i ON b (id)")
+    stages.refuse(lambda statement: statement.targets is None)
+    assert (await submission(stages, text)).targets & {"a", "b"} == {"b"}
 
 
 async def test_a_write_in_with_has_its_own_target(stages):

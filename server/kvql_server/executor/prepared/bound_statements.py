@@ -39,9 +39,12 @@ class Repeated:
     def is_reusable(self, lane: Lane, principal: Principal) -> bool:
         """Return False if the rules must see the values of each execution, which ``run`` and ``steps`` hide."""
         pipeline = self._executor.pipeline
-        if self._stamp is None or not self._stamp.holds(pipeline.policy):
-            self._stamp = pipeline.authorize_reuse(self._executor.call(self._request, lane, principal, Work(math.inf)))
-        return self._stamp.is_reusable
+        stamp = self._stamp
+        # Unlike a function, this object has no records of the catalog to check, and a table may have become a view.
+        if stamp is None or stamp.has_read_catalog or not stamp.holds(pipeline.policy):
+            call = self._executor.call(self._request, lane, principal, Work(math.inf))
+            stamp = self._stamp = pipeline.authorize_reuse(call)
+        return stamp.is_reusable
 
     async def run(self, lane: Lane, principal: Principal, values: list[Any], limit_s: float) -> Result | None:
         """Run the statement on the fast path, within a time limit. After None, give ``steps`` to the executor."""

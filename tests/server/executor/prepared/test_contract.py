@@ -619,6 +619,24 @@ def test_a_rule_sees_the_tables_behind_a_view_that_is_replaced(start, path, refu
     assert is_denied(client.get)
 
 
+@on(lambda path: path.client in (Client, Postgres) and path.store is Served and path.isolation != "READ COMMITTED")
+def test_a_rule_sees_the_values_once_a_table_has_become_a_view(start, refuse):
+    def is_refused(statement):
+        is_watched = statement.command == "update_rows" and "other" in statement.targets
+        return is_watched and b"secret" in statement.execution().request.SerializeToString()
+
+    refuse(is_refused)
+    store, client = start()
+    store.configure(savepoints_max=REFUSING)
+    for _ in range(2 * WARM):
+        client.set("old")
+    store.admin.executescript("""
+        CREATE TABLE other (id text PRIMARY KEY, v text); INSERT INTO other VALUES ('a', 'old');
+        DROP TABLE t; CREATE VIEW t AS SELECT * FROM other; GRANT WRITE ON NAMESPACE * TO ann
+    """)
+    assert is_denied(lambda: client.set("secret"))
+
+
 @in_transactions
 def test_a_reloaded_rule_applies_to_begin(start, refuse):
     refuse(lambda statement: statement.command == "transaction")
