@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Sequence
-from itertools import filterfalse
+from itertools import compress, filterfalse
 from sys import maxsize
-from typing import Any, Final, Literal, Protocol
+from typing import Any, Final, Literal, Protocol, TypeAlias
 
 from kvql.support.records import NamedTuple
 from kvql_server.engines.index_guards import IndexUnchanged
@@ -39,6 +39,9 @@ _SIEVES_MAX: Final = 1024
 _KEPT_MAX: Final = 16
 """A range with more sifted entries than this isn't remembered."""
 _SURROGATES: Final = "[\ud7ff-\udfff]"
+
+Changes: TypeAlias = list[tuple[str, Any, Any]]
+"""The keys of changed pairs, each with its entries in the engine before and after. None stands for an absent pair."""
 
 
 class Definition(NamedTuple):
@@ -239,6 +242,16 @@ class Index:
             return self.term(key, entry.value)
         return self.term(key, self.conversion.value(entry.value, entry.revision))
 
+    def entries_at(self, keys: Sequence[str], states: Sequence[Any]) -> list[str]:
+        """Return the index entries for many entries of the engine, skipping those that are None."""
+        keys = list(compress(keys, states))
+        states = list(filter(None, states))
+        if self.conversion is None:
+            terms = self.definition.terms(keys, [state.value for state in states])
+        else:
+            terms = list(map(self.term_at, keys, states))
+        return self.definition.entries(terms, keys)
+
     # ── changing ──────────────────────────────────────────────────────────────────────────────────────────────
 
     def change(self, key: str, old: Any, new: Any, revision: int) -> int:
@@ -255,25 +268,35 @@ class Index:
         self._last = None if new is None or self.conversion is not None else (key, new.value, after)
         size = self.bytes
         if self.definition.has_several:
-            self._change_several(key, before, after, revision)
+            self._replace(entries_of_pair(before, key), entries_of_pair(after, key), revision)
             return self.bytes - size
-        if before is not None:
-            if before != after:
-                self._remove(before, key)
+        if before is not None and before != after:
+            self._remove(before + END + key)
             self._note(before + END + key, revision)
-        if after is not None and (after != before or self.is_stored):
-            self.add(after, key)
+        if after is not None:
+            if after != before or self.is_stored:
+                self.add(after, key)
             self._note(after + END + key, revision)
         return self.bytes - size
 
-    def _change_several(self, key: str, before: str | None, after: str | None, revision: int) -> None:
-        old, new = set(entries_of_pair(before, key)), set(entries_of_pair(after, key))
-        for entry in old - new:
-            self._remove(term_of(entry), key)
-        for entry in new if self.is_stored else new - old:
-            self.add(term_of(entry), key)
-        for entry in old | new:
-            self._note(entry, revision)
+    def change_many(self, changes: Changes, revision: int) -> int:
+        """Do the same as ``change`` for many different keys, computing their terms a column at a time."""
+        keys, olds, news = zip(*changes, strict=True)
+        size = self.bytes
+        self._last = None
+        self._replace(self.entries_at(keys, olds), self.entries_at(keys, news), revision)
+        return self.bytes - size
+
+    def _replace(self, old: list[str], new: list[str], revision: int) -> None:
+        """Replace the entries that some pairs had before a commit with those that they have now."""
+        removed = [] if old == new else list(filterfalse(set(new).__contains__, old))
+        for entry in removed:
+            self._remove(entry)
+        if self.is_stored:  # it ignores what the files have for a changed pair, so it needs the unchanged entries too
+            self.add_many(new)
+        elif old != new:
+            self.add_many(list(filterfalse(set(old).__contains__, new)))
+        self._note_many(removed + new, revision)
 
     def add(self, term: str, key: str) -> None:
         """Add a pair, unless it is in the index already."""
@@ -303,27 +326,30 @@ class Index:
     def add_new(self, terms: Sequence[str | None], keys: Sequence[str], revision: int) -> int:
         """Add the new pairs of the newest commit, or of a run that ends at ``revision``: no transaction begins inside a
         run. Return by how many bytes the index has grown."""
-        size, recent = self.bytes, self._recent
+        size = self.bytes
         entries = self.definition.entries(terms, keys)
         self.add_many(entries)
-        self._noted = revision
+        self._note_many(entries, revision)
+        return self.bytes - size
+
+    def _remove(self, entry: str) -> None:
+        if self.entries.remove(entry):
+            self.bytes -= ENTRY_BYTES + len(entry)
+            if self.duplicates and not is_null(term := term_of(entry)) and self.entries.page(*entries_of(term), 1):
+                self.duplicates -= 1
+
+    def _note_many(self, entries: Sequence[str], revision: int) -> None:
+        recent = self._recent
+        revision = self._noted = max(revision, self._noted)  # see ``_note``
         if len(entries) > RECENT_MAX:
             recent.clear()
             self._forgotten = revision
-        else:
-            for entry in recent.keys() & entries:
-                del recent[entry]  # so that the entries stay in the order of their last changes
-            recent.update(dict.fromkeys(entries, revision))
-            while len(recent) > RECENT_MAX:
-                _, self._forgotten = recent.popitem(last=False)
-        return self.bytes - size
-
-    def _remove(self, term: str, key: str) -> None:
-        entry = term + END + key
-        if self.entries.remove(entry):
-            self.bytes -= ENTRY_BYTES + len(entry)
-            if self.duplicates and not is_null(term) and self.entries.page(*entries_of(term), 1):
-                self.duplicates -= 1
+            return
+        for entry in entries:
+            recent[entry] = revision
+            recent.move_to_end(entry)
+        while len(recent) > RECENT_MAX:
+            _, self._forgotten = recent.popitem(last=False)
 
     def _note(self, entry: str, revision: int) -> None:
         recent = self._recent

@@ -21,6 +21,7 @@ from kvql_server.engines.base import Clear, Duplicate, IndexUnchanged, NoDuplica
 from kvql_server.engines.index_entries import (
     AFTER,
     SIFTED_MAX,
+    Changes,
     Definition,
     Found,
     Index,
@@ -84,6 +85,8 @@ class Indexes:
         self._checked: dict[Index, list[str | None]] = {}
         """The terms of the run or the many writes that were checked last."""
         self._checked_run: object = None
+        self._passed: tuple[Sequence[Write], int] | None = None
+        """The writes in which ``check_ahead`` has just found no duplicate, and the revision at that time."""
         self._unused: list[SortedTexts] = []
 
     def of(self, namespace: str) -> dict[Hashable, Index]:
@@ -157,13 +160,7 @@ class Indexes:
 
     def _add_page(self, index: Index, page: Mapping[str, base.Entry | None]) -> list[None]:
         """Add pairs to an index. Return a step of ``_fill`` for each."""
-        found = {key: entry for key, entry in page.items() if entry is not None}
-        keys = list(found)
-        if index.conversion is None:
-            terms = index.definition.terms(keys, [entry.value for entry in found.values()])
-        else:
-            terms = list(map(index.term_at, keys, found.values()))
-        if size := index.add_many(index.definition.entries(terms, keys)):
+        if size := index.add_many(index.entries_at(list(page), list(page.values()))):
             self.pairs.add_bytes(index.namespace, size)
         return [None] * len(page)
 
@@ -273,6 +270,7 @@ class Indexes:
             return False
         if isinstance(guard, IndexUnchanged):
             return index.unchanged(guard)
+        self._passed = None  # there may be one more index to check now
         if index.pending is not None:
             index.pending.find_duplicate()
         if index.duplicates and not guard.is_known:
@@ -293,6 +291,11 @@ class Indexes:
             size += index.change(key, old, new, revision)
         if size:
             self.pairs.add_bytes(namespace, size)
+
+    def changed_many(self, namespace: str, changes: Changes, revision: int) -> None:
+        """Do the same as ``changed`` for many different keys, but faster."""
+        for index in self._of[namespace].values():
+            self.pairs.add_bytes(namespace, index.change_many(changes, revision))
 
     def clear(self, namespace: str, revision: int) -> None:
         """Record that a commit has removed all pairs of a namespace."""
@@ -332,16 +335,31 @@ class Indexes:
             self.pairs.add_bytes(namespace, index.add_new(terms, keys, revision))
 
     def _are_new(self, writes: Sequence[Any]) -> bool:
-        """Return whether many writes only put pairs into one namespace, with terms that no unique index has yet."""
-        if set(map(type, writes)) != {base.Put} or self.claimed or len({write.namespace for write in writes}) > 1:
+        """Return whether many writes only put pairs, with terms that no unique index has yet. Only one of their
+        namespaces may have such indexes."""
+        if set(map(type, writes)) != {base.Put} or self.claimed:
             return False
-        keys, values = [write.key for write in writes], [write.value for write in writes]
-        is_new = not self.forbids(base.PutRun(writes[0].namespace, keys, values, "", ""))
+        namespaces = list(filter(self.has_unique, {write.namespace for write in writes}))
+        if len(namespaces) != 1:
+            return False
+        puts = [write for write in writes if write.namespace == namespaces[0]]
+        run = base.PutRun(namespaces[0], [put.key for put in puts], [put.value for put in puts], "", "")
+        is_new = not self.forbids(run)
         self._checked_run = writes if is_new and self._checked else None
         return is_new
 
+    def check_ahead(self, writes: Sequence[Write], now: int) -> None:
+        """Read what ``duplicate`` needs from the files. Call this right before the commit, which then needn't repeat a
+        successful check."""
+        self._passed = None
+        if self.duplicate(writes, now) is None:
+            self._passed = writes, self.pairs.revision
+
     def duplicate(self, writes: Sequence[Write], now: int) -> Duplicate | None:
         """Return the first write of a commit that a unique index forbids, or None."""
+        passed, self._passed = self._passed, None
+        if passed is not None and passed[0] is writes and passed[1] == self.pairs.revision:
+            return None
         if keeps_unique_values(self, writes) or (len(writes) >= _MANY and self._are_new(writes)):
             return None
         last: dict[tuple[str, str], Write] = {}

@@ -16,6 +16,7 @@ from kvql_server.engines.base import Clear, Put
 from kvql_server.engines.entries import Entry, Meta, Tombstone
 from kvql_server.engines.hashtable.lsm.file import Damaged
 from kvql_server.engines.hashtable.table import Table, Unapplied
+from kvql_server.engines.index_entries import Changes
 from kvql_server.engines.journal_records import Pending, Step
 
 if TYPE_CHECKING:
@@ -145,10 +146,13 @@ class Backlog:
             if self._large:
                 # do not check for unapplied writes of these keys, because this loop applies them now
                 part.table.unapplied = None
+            changes: Changes = []
             for key in reversed(page):
                 write = dicts[hash(key) % count].pop(key, None)
                 if write is not None:  # skip a write that was already applied, because a request needed the key
-                    self._write(part, key, write)
+                    self._write(part, key, write, changes if self._large else None)
+            if changes:
+                self._store.indexes.changed_many(part.table.name, changes, self.revision)
             if self._large:
                 part.table.unapplied = part.unapplied
             part.table.changed = max(changed, part.table.changed)
@@ -178,7 +182,10 @@ class Backlog:
         self._waiters.append(waiter)
         await waiter
 
-    def _write(self, part: _Part, key: str, writes: base.Write | tuple[base.Write, ...]) -> None:
+    def _write(
+        self, part: _Part, key: str, writes: base.Write | tuple[base.Write, ...], changes: Changes | None = None
+    ) -> None:
+        """Apply the writes to one key. A single write leaves its change of the indexes in ``changes``, if given."""
         table = part.table
         try:
             if isinstance(writes, tuple):
@@ -186,7 +193,7 @@ class Backlog:
                 for write in writes[1:]:
                     self._apply(table, key, write)
             else:
-                previous = self._apply(table, key, writes)
+                previous = self._apply(table, key, writes, changes)
         except Damaged as e:
             if table.in_layers is None or key in table.entries:
                 raise
@@ -206,12 +213,12 @@ class Backlog:
             last = writes[-1] if isinstance(writes, tuple) else writes
             self._note(part, key, entry, previous, last.facts if isinstance(last, Put) else "")
 
-    def _apply(self, table: Table, key: str, write: base.Write) -> Entry | None:
+    def _apply(self, table: Table, key: str, write: base.Write, changes: Changes | None = None) -> Entry | None:
         """Apply one write to the table. Return the old value and metadata of the pair, or None for a new pair."""
         if isinstance(write, Put):
             meta = Meta(self.meta.time, "", "") if table.has_digests else self.meta
-            return self._store.put(table, key, write.value, write.expires_at, meta, self.revision)[1]
-        return self._store.remove(table, key, self.meta, self.revision)
+            return self._store.put(table, key, write.value, write.expires_at, meta, self.revision, changes)[1]
+        return self._store.remove(table, key, self.meta, self.revision, changes)
 
     def _note(self, part: _Part, key: str, entry: Entry | None, previous: Entry | None, facts: str = "") -> None:
         meta = Meta(self.meta.time, "", "") if part.table.has_digests else self.meta

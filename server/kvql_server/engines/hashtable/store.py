@@ -29,6 +29,7 @@ from kvql_server.engines.hashtable.lsm.stack import LOOK_UP_PAIRS, LayerPairs
 from kvql_server.engines.hashtable.resident import Resident
 from kvql_server.engines.hashtable.snapshots import Readers, Snapshot
 from kvql_server.engines.hashtable.table import ALWAYS, LARGE_READ, Table
+from kvql_server.engines.index_entries import Changes
 from kvql_server.engines.indexes import Indexes
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import Puts, Step, Sweep
@@ -57,24 +58,24 @@ FEW_STEPS: Final = 4
 """The same for work that can wait: to sort keys, which scans do themselves if they need it, and to free old changes
 while a query runs."""
 MANY_WRITES: Final = 16
-"""From this number of writes on, it pays to check whether a commit only creates pairs."""
+"""From this number of writes on, it pays to update the indexes a column at a time, and the table too if all pairs are
+new."""
 SWEEP_PAIRS: Final = 1024
 """If a TRUNCATE removes more pairs than this, the history records a single change and keeps the old table. For fewer
 pairs, it records each removal, which takes a microsecond for each pair."""
-_FEW_WRITES: Final = 6
 _PREFETCH_WRITES: Final = 64
 
 
-def _are_few_and_apart(writes: Sequence[base.Write]) -> bool:
-    """Return whether each write of a small commit concerns only a key of its own, so that it needs no ``Backlog``."""
-    if len(writes) > _FEW_WRITES:
-        return False
-    keys = set()
+def _by_namespace(writes: Sequence[base.Write]) -> list[list[Put | base.Delete]] | None:
+    """Group the writes of a commit by namespace. Return None if the commit needs a ``Backlog``, because it writes a key
+    twice, empties a namespace or erases history."""
+    groups: dict[str, dict[str, Put | base.Delete]] = {}
     for write in writes:
         if isinstance(write, base.Clear) or write.key.startswith(base.ERASURE_MARK):
-            return False
-        keys.add(write.key)
-    return len(keys) == len(writes)
+            return None
+        if groups.setdefault(write.namespace, {}).setdefault(write.key, write) is not write:
+            return None
+    return list(map(list, map(dict.values, groups.values())))
 
 
 class Store:
@@ -139,23 +140,16 @@ class Store:
 
     def apply(self, writes: Sequence[base.Write], meta: Meta, revision: int, *, expired: bool = False) -> None:
         """Apply the writes of a commit to the tables. ``revision`` must be greater than all earlier ones."""
-        if (len(writes) == 1 and type(writes[0]) is Put) or _are_few_and_apart(writes):
-            for write in writes:
-                assert not isinstance(write, base.Clear)
-                table = self.tables.get(write.namespace) or self.table(write.namespace)
-                key = write.key
-                try:
-                    if type(write) is Put:
-                        kept = Meta(meta.time, "", "") if table.has_digests else meta
-                        new, old = self.put(table, key, write.value, write.expires_at, kept, revision)
-                        table.journal.add(Step(revision, kept, key, new, old, False, write.facts))
-                    elif (old := self.remove(table, key, meta, revision)) is not None:
-                        table.journal.add(Step(revision, meta, key, None, old, expired, ""))
-                except Damaged as e:
-                    if table.in_layers is None or key in table.entries:
-                        raise
-                    table.lose(key, e, meta, revision)
-        elif len(writes) < MANY_WRITES or not self._apply_new(writes, meta, revision):
+        if len(writes) == 1 and type(writes[0]) is Put:
+            self._apply_each(writes, meta, revision, expired)
+        elif len(writes) >= MANY_WRITES and self._apply_new(writes, meta, revision):
+            pass
+        elif (groups := _by_namespace(writes)) is not None:
+            # New rows often share their commit with a counter, a definition or a read digest.
+            for group in groups:
+                if not (MANY_WRITES <= len(group) < len(writes) and self._apply_new(group, meta, revision)):
+                    self._apply_each(group, meta, revision, expired)
+        else:
             if len(writes) >= _PREFETCH_WRITES:
                 self._prefetch(writes)
             commit = Backlog(self, expired=expired)
@@ -164,6 +158,29 @@ class Store:
             commit.carry_out(ALL)
         self.revision = revision
         self.commit_time = meta.time
+
+    def _apply_each(self, writes: Sequence[Any], meta: Meta, revision: int, expired: bool) -> None:
+        """Apply puts and deletions of different keys in one namespace."""
+        table = self.tables.get(writes[0].namespace) or self.table(writes[0].namespace)
+        kept = Meta(meta.time, "", "") if table.has_digests else meta
+        # ``put`` may also apply a write of an earlier, large commit, and the indexes need their changes in order
+        changes: Changes | None = [] if len(writes) >= MANY_WRITES and table.unapplied is None else None
+        if len(writes) >= _PREFETCH_WRITES:
+            self._prefetch(writes)
+        for write in writes:
+            key = write.key
+            try:
+                if isinstance(write, Put):
+                    new, old = self.put(table, key, write.value, write.expires_at, kept, revision, changes)
+                    table.journal.add(Step(revision, kept, key, new, old, False, write.facts))
+                elif (old := self.remove(table, key, meta, revision, changes)) is not None:
+                    table.journal.add(Step(revision, kept, key, None, old, expired, ""))
+            except Damaged as e:
+                if table.in_layers is None or key in table.entries:
+                    raise
+                table.lose(key, e, meta, revision)
+        if changes:
+            self.indexes.changed_many(table.name, changes, revision)
 
     def _prefetch(self, writes: Sequence[base.Write]) -> None:
         """Read the entries that a commit replaces. They aren't cached yet if the commit is replayed from the log."""
@@ -186,7 +203,7 @@ class Store:
             return False
         table, keys = self.table(writes[0].namespace), [write.key for write in writes]
         try:
-            if table.unapplied or not table.lacks(keys) or len(set(keys)) < len(keys):
+            if table.unapplied or table.has_digests or not table.lacks(keys) or len(set(keys)) < len(keys):
                 return False
         except Damaged:
             return False
@@ -431,9 +448,19 @@ class Store:
         )
 
     def put(
-        self, table: Table, key: str, value: Any, expires_at: int | None, meta: Meta, revision: int
+        self,
+        table: Table,
+        key: str,
+        value: Any,
+        expires_at: int | None,
+        meta: Meta,
+        revision: int,
+        changes: Changes | None = None,
     ) -> tuple[Entry, Entry | None]:
-        """Write a pair. Return its new value and metadata, and the old ones, or None if the pair is new."""
+        """Write a pair. Return its new value and metadata, and the old ones, or None if the pair is new.
+
+        If you pass a list for ``changes``, the indexes aren't updated until you give it to ``Indexes.changed_many``.
+        """
         if table.unapplied:
             self.settle(table, key)
         entries = table.entries
@@ -471,7 +498,10 @@ class Store:
             table.expiring += 1
             self.wheel.add(table.name, key, expires_at)
         if table.indexes:
-            self.indexes.changed(table.name, key, live, new, revision)
+            if changes is None:
+                self.indexes.changed(table.name, key, live, new, revision)
+            else:
+                changes.append((key, live, new))
         return new, live
 
     def _successor(
@@ -511,8 +541,8 @@ class Store:
             table.expiring -= 1
             self.wheel.discard(table.name, key, old.expires_at)
 
-    def remove(self, table: Table, key: str, meta: Meta, revision: int) -> Entry | None:
-        """Remove a pair. Return its last value and metadata, or None if it did not exist."""
+    def remove(self, table: Table, key: str, meta: Meta, revision: int, changes: Changes | None = None) -> Entry | None:
+        """Remove a pair. Return its last entry, or None if it did not exist. ``put`` explains ``changes``."""
         if table.unapplied:
             self.settle(table, key)
         old = table.entries.get(key)
@@ -533,7 +563,10 @@ class Store:
             table.tombstones += 1
         self.grow(table, -pair_bytes(key, old.value))
         if table.indexes:
-            self.indexes.changed(table.name, key, old, None, revision)
+            if changes is None:
+                self.indexes.changed(table.name, key, old, None, revision)
+            else:
+                changes.append((key, old, None))
         table.changed = revision
         if table.frame is not None:
             table.frame.note((key,), revision)

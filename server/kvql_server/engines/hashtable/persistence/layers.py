@@ -175,7 +175,7 @@ class LayerSaver:
                     table.in_layers.check_whole()
                     table.get(write.key)
             if indexes.enforced and self.resident.reads_unique(transaction.writes):
-                indexes.duplicate(transaction.writes, self.wal.clock.now())
+                indexes.check_ahead(transaction.writes, self.wal.clock.now())
         return truncates
 
     def _load_tables(self, writes: Sequence[base.Write]) -> None:
