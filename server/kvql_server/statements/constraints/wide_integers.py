@@ -47,7 +47,10 @@ class NarrowColumns:
     def report(self, rows: Sequence[Json], kept: Container[str], notices: list[Notice]) -> None:
         """Add one notice for each column that has a wide number in these rows. Skip the ``kept`` columns, which the
         statement hasn't assigned."""
-        if type(rows) is ObjectColumns and not self._has_suspects(rows.members):
+        if type(rows) is ObjectColumns:
+            if not self._has_suspects(rows.members):
+                return
+        elif len(rows) == 1 and not self._search(rows[0].text):  # the usual single write needs no list
             return
         suspects = list(filter(self._search, map(_text, rows)))
         if not suspects:

@@ -49,6 +49,7 @@ from kvql_server.statements.constraints.declared import default_of, dump_row, un
 from kvql_server.statements.write.pair_validation import Admission, stored
 from kvql_server.statements.write.put_decoding import BOOLEAN_WORDS
 from kvql_server.statements.write.updates.new_fields import NewFields
+from kvql_server.statements.write.updates.row_editor import row_editor
 from kvql_server.statements.write.updates.time_formats import MAY_HOLD_TIME, have_lost_formats, in_old_formats
 from kvql_server.transaction import Transaction
 
@@ -150,7 +151,9 @@ class Assignments:
             if _keeps_boolean(one) and not (self._is_upsert and one.target.column)
         }
         self._is_suspect = any(map(_may_slip, self.targets))
-        self.begin(now)
+        self._row_editor = row_editor(admission.fields) if self._sets_declared and self._sets_members else None
+        self._now = now
+        self.new_fields = self._unseen_fields()
         condition = None if plan.condition is None else builder.translate(plan.condition)
         self.projection = Projection(plan.feed, items, condition)
         self._bindings = bindings
@@ -170,7 +173,11 @@ class Assignments:
     def begin(self, now: int) -> None:
         """Begin an execution of the statement."""
         self._now = now
-        self.new_fields = NewFields(self.targets, self._builder.paths, self.plan.old.entries.code, self._inputs)
+        if not self._sets_declared:  # otherwise no field can be new
+            self.new_fields = self._unseen_fields()
+
+    def _unseen_fields(self) -> NewFields:
+        return NewFields(self.targets, self._builder.paths, self.plan.old.entries.code, self._inputs)
 
     def _check_once(self, base: int) -> None:
         seen: set[Path] = set()
@@ -336,6 +343,8 @@ class Assignments:
             return value, self._end_of_collection(values)
         applied = self._without_absent_fields(value, values) if may_slip or None in values else values
         may_slip |= applied is not values
+        if self._row_editor is not None and not may_slip and (row := self._set_columns(old, values)) is not None:
+            return row, expires_at
         try:
             if (editor := self._editor) is not None:
                 document = editor.begin(value, applied, self.new_fields)
@@ -397,6 +406,23 @@ class Assignments:
         if may_slip and type(entry.value) is Json:
             self._count_slips([entry], [values])
         return value, expires_at
+
+    def _set_columns(self, old: Any, values: Sequence[Any]) -> Any:
+        """Do the work of ``apply`` for whole columns of a table, without decoding the other columns. Return None if a
+        value is wrong or unusual."""
+        assert self._row_editor is not None
+        members = {}
+        try:
+            for target, new in zip(self.targets, values, strict=True):
+                if type(new) is Glued or new is UNCHANGED or (new is None and target.holds_json):
+                    return None
+                members[target.path[0]] = self._member(target.field, new)
+            row = self._row_editor.replaced(old, members)
+            if row is None:
+                return None
+            return self._admission.value(row, self._now, is_built=True, kept=self._kept, old=old)
+        except Error:
+            return None
 
     @cached_property
     def _slip_checks(self) -> list[AssignmentCheck]:
