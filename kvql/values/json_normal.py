@@ -14,13 +14,13 @@ from functools import partial
 from typing import Any, Final
 
 from kvql.support.patterns import lazy_pattern
-from kvql.values.limits import DECIMAL_DIGITS_MAX, INTEGER_MAX, NESTING_MAX
+from kvql.values.limits import DECIMAL_DIGITS_MAX, NESTING_MAX
 
 IMPORT_AFTER: Final = 2_000
 """The number of texts after which msgspec is imported. Importing it takes as long as reading so many texts without
 it."""
 _SCALARS: Final = frozenset({str, int, float, bool, type(None)})
-_FLAT: Final = _SCALARS - {float}
+_WITHOUT_FLOATS: Final = _SCALARS - {float}
 _NAMES: Final = frozenset({str})
 _pieces: Any = json.JSONEncoder(ensure_ascii=False, allow_nan=False, check_circular=False).iterencode
 if _make := getattr(json.encoder, "c_make_encoder", None):  # ``iterencode`` would call it again for each value
@@ -36,15 +36,19 @@ _DEEP: Final = b"\n" + b" " * NESTING_MAX
 
 def of_value(value: Any) -> str | None:
     """Return the JSON text of a dict or list of plain Python values."""
-    if type(value) is dict and (text := _reader.of_flat_dict(value)) is not None:
-        return text
-    if not _is_plain(value, 0):
-        return None
+    codec = _reader.codec or _reader.load(0)
     try:
-        text = "".join(_pieces(value, 0))
-        if not text.isascii():
-            text.encode()  # raises an error if the text contains a lone surrogate, which is not valid Unicode
-    except ValueError:
+        # msgspec is faster, and writes everything but floats in the same way as ``json``
+        if codec is not None and _is_plain(value, 0, _WITHOUT_FLOATS):
+            _, encode, formatted, _ = codec
+            text: str = formatted(encode(value), indent=0).decode()
+        elif _is_plain(value, 0, _SCALARS):
+            text = "".join(_pieces(value, 0))
+            if not text.isascii():
+                text.encode()
+        else:
+            return None
+    except ValueError:  # NaN, a huge integer, or a lone surrogate, which is not valid Unicode
         return None
     return None if len(text) >= DECIMAL_DIGITS_MAX and _has_long_number(text) else text
 
@@ -54,8 +58,8 @@ def _has_long_number(text: str) -> bool:
     return bool(_SAMPLED_NUMBER.search(text[::_STRIDE]) and _LONG_NUMBER.search(text))
 
 
-def _is_plain(value: Any, depth: int) -> bool:
-    """Return whether the value contains only simple Python types, and is not nested too deeply.
+def _is_plain(value: Any, depth: int, scalars: frozenset[type]) -> bool:
+    """Return whether the value contains only dicts, lists and ``scalars``, and is not nested too deeply.
 
     Python's JSON encoder does not check this. For example, it converts names that are not text, but KVQL refuses them.
     """
@@ -68,10 +72,10 @@ def _is_plain(value: Any, depth: int) -> bool:
         items = value.values()
     elif type(value) is not list:
         return False
-    if len(items) > 8 and _SCALARS.issuperset(map(type, items)):
+    if len(items) > 8 and scalars.issuperset(map(type, items)):
         return True
     for item in items:  # noqa: SIM110 - a generator takes twice as long
-        if type(item) not in _SCALARS and not _is_plain(item, depth + 1):
+        if type(item) not in scalars and not _is_plain(item, depth + 1, scalars):
             return False
     return True
 
@@ -81,32 +85,11 @@ class Reader:
 
     def __init__(self) -> None:
         self._count = 0
-        self._codec: Any = None
-
-    def of_flat_dict(self, value: dict[Any, Any]) -> str | None:
-        """Return the JSON text of a dict of strings, 64-bit integers, booleans and None, or else None.
-
-        msgspec writes these in the same way as ``json``, which isn't true of floats."""
-        kinds = set(map(type, value.values()))
-        if not (kinds <= _FLAT and _NAMES.issuperset(map(type, value))):
-            return None
-        if int in kinds:
-            for item in value.values():
-                if type(item) is int and abs(item) > INTEGER_MAX:
-                    return None
-        codec = self._codec or self._load(0)
-        if codec is None:
-            return None
-        _, encode, formatted, _ = codec
-        try:
-            text: str = formatted(encode(value), indent=0).decode()
-        except UnicodeEncodeError:  # a lone surrogate
-            return None
-        return text
+        self.codec: Any = None
 
     def of_text(self, text: str) -> str | None:
         """Return the stored form of a JSON text, or None if more than white space must change."""
-        codec = self._codec or self._load(1)
+        codec = self.codec or self.load(1)
         if codec is None:
             return None
         decode, encode, formatted, error = codec
@@ -123,7 +106,7 @@ class Reader:
 
     def of_texts(self, texts: Sequence[str]) -> Sequence[str | None]:
         """Return what ``of_text`` returns for each of some hundred texts, in a third of the time."""
-        codec = self._codec or self._load(len(texts))
+        codec = self.codec or self.load(len(texts))
         if codec is None:
             return [None] * len(texts)
         if not 0 < sum(map(len, texts)) <= _TOGETHER_MAX:
@@ -154,9 +137,10 @@ class Reader:
             return False
         if len(text) >= DECIMAL_DIGITS_MAX and _has_long_number(text):
             return False
-        return text.count("{") + text.count("[") <= NESTING_MAX or _DEEP not in self._codec[2](text.encode(), indent=1)
+        return text.count("{") + text.count("[") <= NESTING_MAX or _DEEP not in self.codec[2](text.encode(), indent=1)
 
-    def _load(self, count: int) -> Any:
+    def load(self, count: int) -> Any:
+        """Count some more texts. Return the functions of msgspec, or None if importing it isn't worthwhile yet."""
         self._count += count
         if self._count < IMPORT_AFTER and "msgspec" not in sys.modules:
             return None
@@ -164,8 +148,8 @@ class Reader:
 
         decode = msgspec.json.Decoder(float_hook=Decimal).decode
         encode = msgspec.json.Encoder(decimal_format="number").encode
-        self._codec = decode, encode, msgspec.json.format, msgspec.MsgspecError
-        return self._codec
+        self.codec = decode, encode, msgspec.json.format, msgspec.MsgspecError
+        return self.codec
 
 
 _reader: Final = Reader()

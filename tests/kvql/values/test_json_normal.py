@@ -149,11 +149,11 @@ def test_many_texts_give_what_each_gives_alone(usual: list[str], unusual: list[s
             assert f"{e.sqlstate} {e.message}" == alone[-1]
 
 
-def test_a_flat_dict_has_the_same_text_with_msgspec() -> None:
+def test_a_value_without_floats_has_the_same_text_with_msgspec() -> None:
+    assert json_normal._reader.load(json_normal.IMPORT_AFTER)
     characters = "".join(map(chr, [*range(0x300), 0x2028, 0xFFFF, 0x1F600]))
     flat = {characters: characters, "": '",":', "n": -(2**63) + 1, "yes": True, "nothing": None}
-    reader = json_normal.Reader()
-    for value in (flat, {}):
-        assert reader.of_flat_dict(value) == _dumps(value)
-    for other in ({"a": 1e22}, {"a": 10**2000}, {1: "a"}, {"a": "\ud800"}, {"\ud800": 1}, {"a": b"x"}):
-        assert reader.of_flat_dict(other) is None
+    for value in (flat, {}, [], [flat, [], {"a": [{}, -(10**30)]}], {"a": [1, 1e22]}):
+        assert json_normal.of_value(value) == _dumps(value)
+    for other in ({"a": 10**2000}, [10**5000], {1: "a"}, {"a": "\ud800"}, [{"\ud800": 1}], {"a": b"x"}):
+        assert json_normal.of_value(other) is None
