@@ -207,6 +207,15 @@ def test_a_long_series_of_sources_is_not_deep(step: str) -> None:
     assert parse("SELECT * FROM t" + step * 200)
 
 
+@pytest.mark.parametrize("filler", ["", "')' || ", "/* ) */ ", "-- )\n", "$$)$$ || ", "e'\\')' || ", '")" || '])
+def test_only_real_brackets_count_in_a_long_list(filler: str) -> None:
+    rows = "INSERT INTO t VALUES " + "(1, 'a', now()), " * 200
+    assert parse(rows + f"({filler}1)")
+    with pytest.raises(Error) as caught:
+        parse(rows + "(" * 100 + f"({filler}1)" + ")" * 100)
+    assert caught.value.sqlstate == "54001"
+
+
 HOSTILE = {
     "a long word": "v" * 500_000,
     "a long word after a statement": "GET a " + "v" * 500_000,
