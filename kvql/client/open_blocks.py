@@ -16,7 +16,7 @@ from __future__ import annotations
 import os
 import sys
 import weakref
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from opcode import opmap
@@ -139,12 +139,15 @@ def check_outside(shared: object, action: str, *, is_read: bool = False) -> None
         )
 
 
-def check_write(guarded: Places, connections: Iterable[object]) -> None:
+def check_write(guarded: Places, connections: Collection[object]) -> None:
     """Raise 25001 if the caller is inside a block in one of these places, unless it is on one of ``connections``.
 
     A block on one of ``connections`` only refuses the write if its generator has yielded.
     """
-    surrounding = [(block, one) for block in BLOCKS.get() if (one := block.connection) and not one.closed]
+    blocks = BLOCKS.get()
+    if len(blocks) == 1 and blocks[0].generator is None and blocks[0].connection in connections:
+        return  # every write inside an ordinary block gets here
+    surrounding = [(block, one) for block in blocks if (one := block.connection) and not one.closed]
     if not surrounding:
         BLOCKS.set(())
     for block, connection in surrounding:
