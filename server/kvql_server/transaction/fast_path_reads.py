@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 from weakref import proxy
 
+from kvql.errors import Error
 from kvql.support.stepping import step
 from kvql.values import Json
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Entry, IndexUnchanged, Order, Put, Unchanged, WholeEntry
@@ -76,6 +77,8 @@ class Reader:
         """Stands for this reader in the functions that have called ``enter``, without keeping its pairs in memory."""
         self.writes: Sequence[Put | Delete] = ()
         """The writes of the last statement. They are not applied yet."""
+        self.error: Error | None = None
+        """Set by an INSERT that has given up because its only row has the key of an existing one."""
         self.comment = ""
         self.is_block = False
         self.taken: dict[str, Any] = {}

@@ -7,7 +7,7 @@ get their functions and plans, once ``statements.prepared.policy`` says that the
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from time import thread_time
 from typing import Any, Final, NamedTuple, TypeVar, cast
@@ -51,7 +51,7 @@ class _Entry(NamedTuple):
     io: TransactionReader | None
 
 
-def before(cache: PlanCache, general: context.Statement) -> context.Statement:
+def before(cache: PlanCache, general: Callable[..., Awaitable[Result]]) -> context.Statement:
     """Wrap the handler ``general``, so that it is called only if the plan cache can't run the request."""
 
     async def statement(transaction: Transaction, call: Call) -> Result:
@@ -60,7 +60,13 @@ def before(cache: PlanCache, general: context.Statement) -> context.Statement:
         if entry is None:
             return await general(transaction, call)
         try:
-            return await _run(cache, transaction, call, entry) or await general(transaction, call)
+            if (result := await _run(cache, transaction, call, entry)) is not None:
+                return result
+            if not COMMANDS[call.request.WhichOneof("command") or ""].writes:
+                return await general(transaction, call)
+            cached = entry.statement
+            cached.printed = cached.printed or on_demand.statement_text.recorded(call)
+            return await general(transaction, call, line=cached.printed)
         finally:
             if transaction.reading.used_columns and not entry.statement.variants:
                 entry.statement.postpone()

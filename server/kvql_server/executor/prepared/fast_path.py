@@ -5,7 +5,7 @@ needs no snapshot and no guards, because nothing else runs in between: the event
 store's lock in embedded mode. In a transaction, it uses that transaction's snapshot and guards (``in_transaction``).
 It was authorized when it was prepared, and is checked again when the policy version changes (``executor.pipeline``).
 **Anything unusual takes the general path, before it has had any effect.** So errors, notices and lock waits have one
-source.
+source. The exception is a duplicate key in embedded mode, for which both paths call the same function.
 
 **Every prepared statement passes through one gate, ``FastPath.attempt``.** An entrance only finds the statement and its
 values, and waits until ``Work.revision`` is durable before it answers:
@@ -192,7 +192,12 @@ class FastPath:
             if key is not None and not key.is_new(io.direct.get(SYSTEM_NAMESPACE, key.name)):
                 return None  # the client has sent this write before
         io.comment = lane.origin.comment
+        io.error = None  # an interrupted statement may have left one
         result = statement.run(io, values, self._policy)
+        if (error := io.error) is not None:
+            io.error = None
+            # on a server, the general path must also consider the user's rights and the idempotency key
+            return self._fail(call, command, error, begun_s, io) if lane.account is None else None
         prepared = statement.last
         if result is None or prepared is None:
             return None
@@ -201,6 +206,12 @@ class FastPath:
         if result.columns is not None:
             call.work.check_reply(list(result.rows))
         return self._commit_and_finish(call, command, statement, result, begun_s, io, key)
+
+    async def _fail(self, call: Call, command: str, error: Error, begun_s: float, io: Reader) -> None:
+        """Report a duplicate key. Programs use this error to test for a row, so it must be cheap."""
+        call.work.saw(io.direct.revision)
+        self._pipeline.finish(call, command, begun_s, error)
+        raise error
 
     async def _commit_and_finish(
         self,

@@ -225,8 +225,12 @@ class Statements(ByKeys):
                 code.add(f"facts = {self._facts_of_new(conflicts)}")
             with code.block("else:"):
                 skip = f"io.add_obstacle({self._storage}, k, {conflicts.lock_mode}); continue"
-                if conflicts.updates is None or plan.conflict is None:
-                    code.add(skip if conflicts.ignores else "raise Unusual")
+                if conflicts.ignores:
+                    code.add(skip)
+                elif conflicts.updates is None or plan.conflict is None:
+                    if is_one:  # ``writes`` isn't empty if the row has taken a number, which the error may use up
+                        code.add(f"if not (writes or io.is_block): io.error = {code.bind(conflicts.exists)}(k, v, 1)")
+                    code.add("raise Unusual")
                 else:
                     proposed = f"{code.bind(WholeEntry)}(v, 0, 1, now, now, io.user, '', ends)"
                     code.add(f"{plan.conflict.excluded.entries.variable} = {proposed}")

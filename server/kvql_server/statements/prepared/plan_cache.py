@@ -192,6 +192,7 @@ class Statement:
         "line",
         "may_have_intervals",
         "plans",
+        "printed",
         "variants",
         "was_large",
     )
@@ -203,6 +204,8 @@ class Statement:
         """The function that has returned the last result."""
         self.line = ""
         """The ``line`` of that function."""
+        self.printed = ""
+        """For a write that has taken the general path: its text for the history, which contains no values."""
         self._wait = policy.first_wait(has_parameters=has_parameters)
         """The number of executions without a function that are left until the next attempt to prepare one."""
         self._pause = policy.AFTER
@@ -223,7 +226,7 @@ class Statement:
     @property
     def size(self) -> int:
         """The estimated memory in bytes."""
-        return self.plans.size + sum([BYTES_MAX + 30 * len(one.source) for one in self.variants])
+        return self.plans.size + len(self.printed) + sum([BYTES_MAX + 30 * len(one.source) for one in self.variants])
 
     def run(self, io: Reader, values: Sequence[Any], current: Policy, must_enter: bool = False) -> Result | None:
         """Return the result, or None if the executor must carry the statement out. Then look at ``is_due``.

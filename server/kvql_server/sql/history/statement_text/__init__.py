@@ -68,10 +68,14 @@ FACTS: Final = {name: facts for facts, names in _COMMANDS.items() for name in na
 """The facts of Redis commands and short forms. Any other is ``ANY_WRITE``, and reads only what it changes."""
 
 
-def recording(statement: Statement, transaction: Transaction, call: Call, **more: Any) -> Awaitable[Result]:
-    """Add the text of a statement to its transaction, and run it. A prepared function has its text ready instead."""
+def recording(
+    statement: Statement, transaction: Transaction, call: Call, line: str = "", **more: Any
+) -> Awaitable[Result]:
+    """Add the text of a statement to its transaction, and run it. A prepared function has its text ready instead.
+
+    Pass the ``line`` if you have the result of ``recorded`` for a request with the same fingerprint."""
     if call.request.mode in _WRITING:
-        transaction.writes.record(recorded(call))
+        transaction.writes.record(line or recorded(call))
         sql_context(call).records_reads = True
     return statement(transaction, call, **more)
 

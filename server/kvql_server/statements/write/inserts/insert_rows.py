@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 from kvql import errors
 from kvql.errors import Error
 from kvql.language.dialects import KVQL, Dialect, dialect_of
+from kvql.language.functions import Volatility
 from kvql.language.names import counted, exact, is_slip, listed, quoted, sql_table
 from kvql.protocol.codec import JSON, TEXT, decode_values, in_parts
 from kvql.protocol.object_columns import ObjectColumns
@@ -34,6 +35,7 @@ from kvql_server.sql.expressions import Builder, Item, Scope
 from kvql_server.sql.expressions.decoding import is_default, nodes_with
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.expressions.fields import plain
+from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.assigning import of_member
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.library.ordering import json_python
@@ -70,6 +72,7 @@ KEY, VALUE = "key.key", "key.value"
 _SYSTEM_COLUMNS: Final = {"key": KEY, "value": VALUE, TTL: TTL, EXPIRES_AT: EXPIRES_AT}
 _MANY: Final = 8
 _PIECE: Final = 1024
+_STABLE_MAX: Final = 256
 _HINTED_BYTES_MAX: Final = 1000
 """The maximum length of an INSERT whose error contains the values of a row in its hint."""
 _IN_JSON: Final = frozenset({str, bool, int, Decimal, dict, list, type(None)})
@@ -465,6 +468,8 @@ class Values:
         self._values = values
         self._rows: Sequence[Proposed] = ()
         self._planned: Mapping[int, Feed] = {}
+        self._stable: dict[tuple[bytes, int], Any] = {}
+        """The results of expressions such as ``now()``, which many rows may repeat, by their encoding and column."""
         self._subqueries = ONE_ROW
         columns = len(self._convert.named)
         if command.default_values:
@@ -555,15 +560,23 @@ class Values:
             return defaults.DEFAULT
         field = self._convert.fields[at % len(self._convert.fields)]
         if base not in self._planned:
-            return await aside(self._work, costs([value]), partial(self._constant, value, base, field))
+            cell = value.SerializeToString(), at % len(self._convert.fields)
+            if cell in self._stable:
+                return self._stable[cell]
+            computed, is_stable = await aside(self._work, costs([value]), partial(self._constant, value, base, field))
+            if is_stable and len(self._stable) < _STABLE_MAX:
+                self._stable[cell] = computed
+            return computed
         projection = await aside(self._work, costs([value]), partial(_projection, self._planned[base], field))
         return (await projection.of_row(self._subqueries.columns))[0]
 
-    def _constant(self, value: pb.Expression, base: int, field: Field | None) -> Any:
+    def _constant(self, value: pb.Expression, base: int, field: Field | None) -> tuple[Any, bool]:
+        """Compute an expression. Also return whether an equal one in another row may reuse the result."""
         builder, code = translated(self._call, self._now, value, base, field)
         computed = builder.compiled(code)(None, None)
-        self.notices += [notice for notice in expressions.notices(builder) if notice not in self.notices]
-        return computed
+        notices = expressions.notices(builder)
+        self.notices += [notice for notice in notices if notice not in self.notices]
+        return computed, not (notices or _may_vary(value))
 
     async def pages(self) -> AsyncIterator[Sequence[Proposed]]:
         yield self._rows
@@ -723,6 +736,12 @@ def _projection(feed: Feed, field: Field | None) -> Projection:
     builder = feed.first.context.builder
     with builder.only_reading("VALUES"):
         return Projection(feed, [for_column(builder, feed.row.children[0], field)])
+
+
+def _may_vary(expression: pb.Expression) -> bool:
+    """Return whether an expression can have different results within one statement, as ``random()`` does."""
+    called = [functions.find(node.name) for node in nodes_with(expression, (pb.OP_CALL,))]
+    return any(function is None or function.volatility is Volatility.VOLATILE for function in called)
 
 
 def _reads_numbers(expression: pb.Expression) -> bool:
