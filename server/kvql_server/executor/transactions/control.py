@@ -8,6 +8,7 @@ from typing import Final
 
 from kvql import errors
 from kvql.result import Notice, Result, WarningNotice
+from kvql.support.stepping import step
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import NAMESPACE, Namespace, decode
@@ -183,6 +184,16 @@ async def _savepoint(call: Call, action: int, name: str) -> Result:
             block.back_to_savepoint()
             transaction.failed = False
     return Result(revision=transaction.revision)
+
+
+def savepoint_plainly(call: Call) -> Result | None:
+    """Carry out SAVEPOINT or RELEASE in embedded mode. If it would fail, do nothing and return None."""
+    command = call.request.transaction
+    try:
+        call.pipeline.authorize(call)
+        return step(_savepoint(call, command.action, command.name))
+    except errors.Error:
+        return None
 
 
 def end_without_writes(lane: Lane) -> Result | None:

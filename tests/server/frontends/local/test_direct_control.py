@@ -1,5 +1,6 @@
-"""A plain BEGIN, COMMIT or ROLLBACK is a direct call in embedded mode, with the same outcome as a request."""
+"""Plain transaction control is a direct call in embedded mode, with the same outcome as a request."""
 
+import random
 import subprocess
 import sys
 from contextlib import closing
@@ -12,6 +13,7 @@ from kvql_server.frontends.local.shared import Shared
 import kvql
 import kvql.aio
 from kvql.v1 import kvql_pb2 as pb
+from tests.servers import WAIT_S
 
 READ = "SELECT n FROM t WHERE id = ?"
 ADD = "UPDATE t SET n = n + 1 WHERE id = ?"
@@ -113,3 +115,37 @@ def test_a_preview_cannot_commit_even_without_writes(con):
     with pytest.raises(kvql.Error, match="a preview cannot be committed"):
         con.commit()
     con.rollback()
+
+
+def test_savepoints_need_no_request(con, requests):
+    con.execute(ADD, [1])
+    for number in range(3):
+        con.execute(f'SAVEPOINT "s{number}"')
+        con.execute(ADD, [1])
+        con.execute(f'RELEASE SAVEPOINT "s{number}"')
+    assert requests == []
+    assert con.execute(READ, [1]).fetchall() == [(4,)]
+
+
+def test_savepoints_have_the_same_outcomes_as_requests(tmp_path):
+    statements = ["SAVEPOINT a", "SAVEPOINT B", "RELEASE a", "RELEASE b", "ROLLBACK TO a", "ROLLBACK TO b"] * 2
+    statements += ["INSERT INTO t (n) VALUES (1)", "SELECT id FROM t ORDER BY id"] * 3
+    statements += ["BEGIN", "BEGIN", "COMMIT", "ROLLBACK", f"SAVEPOINT {'x' * 300}", 'SAVEPOINT "é"']
+
+    def outcomes(folder, timeout):
+        found = []
+        with kvql.connect(folder, autocommit=True) as con:
+            con.execute("CREATE TABLE t (id serial PRIMARY KEY, n integer)")
+            for statement in random.Random(3).choices(statements, k=600):
+                if con.transaction_state == "failed" and len(found) % 2:
+                    con.rollback()
+                try:
+                    cursor = con.execute(statement, timeout=timeout)
+                    outcome = cursor.description and cursor.fetchall(), cursor.rowcount, list(map(str, cursor.notices))
+                except kvql.Error as e:
+                    outcome = str(e)
+                found.append((statement, outcome, con.transaction_state))
+            con.rollback()
+        return found
+
+    assert outcomes(tmp_path / "direct", None) == outcomes(tmp_path / "requests", WAIT_S)
