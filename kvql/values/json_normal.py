@@ -19,7 +19,7 @@ from kvql.values.limits import DECIMAL_DIGITS_MAX, NESTING_MAX
 IMPORT_AFTER: Final = 2_000
 """The number of texts after which msgspec is imported. Importing it takes as long as reading so many texts without
 it."""
-_SCALARS: Final = frozenset({str, int, float, bool, type(None)})
+_SCALARS: Final[frozenset[type]] = frozenset({str, int, float, bool, type(None)})
 _WITHOUT_FLOATS: Final = _SCALARS - {float}
 _NAMES: Final = frozenset({str})
 _pieces: Any = json.JSONEncoder(ensure_ascii=False, allow_nan=False, check_circular=False).iterencode
