@@ -628,12 +628,11 @@ class Engine(Protocol):
         """The random id of the store. A copy of the store gets a new id, because the revisions of the two cannot be
         compared."""
 
-    @property
-    def timeline(self) -> int:
-        """A token for the current line of commits, or 0 if there is none. Keep it for :meth:`has_reached`."""
+    def timeline(self, namespace: str) -> tuple[int, ...]:
+        """Return a token for a namespace's current line of commits, or (). Keep it for :meth:`has_reached`."""
 
-    async def has_reached(self, revision: int, timeline: int) -> bool:
-        """Return whether the store still has the commits up to ``revision`` that were made on a timeline.
+    async def has_reached(self, namespace: str, revision: int, timeline: tuple[int, ...]) -> bool:
+        """Return whether a namespace still has the commits up to ``revision`` that were made on a timeline.
 
         A store that is restored from a snapshot of etcd, MongoDB or a disk keeps its ID, but reuses revision numbers.
         If the engine can't rule that out, the result is False.

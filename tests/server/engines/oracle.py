@@ -168,7 +168,7 @@ class Oracle:
         self.indexes = Indexes(self)
         self._watchers = Watchers(0)
         self.store_id = os.urandom(8).hex()
-        self.timeline = 0
+        self.timeline = lambda namespace: ()
         self.abilities = base.Abilities()
         self.history_defaults = base.HISTORY_US, base.HISTORY_BYTES
         self.last_commit_time = 0  # its clock never goes back

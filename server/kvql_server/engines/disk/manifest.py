@@ -172,6 +172,10 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     def files(self) -> set[str]:
         return {each.file for files in (self.segments, self.saved) for each in files} | self.history_files
 
+    def may_have_forgotten(self, opening: int) -> bool:
+        """Return whether an opening could be missing from the list just because it is too old."""
+        return opening not in self.openings and len(self.openings) >= OPENINGS_MAX
+
     def has_reached(self, revision: int, opening: int) -> bool:
         """Return whether these files descend from an opening, and include its commits up to ``revision``.
 

@@ -238,12 +238,11 @@ class MongoEngine:
     def last_commit_time(self) -> int:
         return self.window.head.time
 
-    @property
-    def timeline(self) -> int:
-        return self.window.head.time
+    def timeline(self, namespace: str) -> tuple[int, ...]:
+        return (self.window.head.time,)
 
-    async def has_reached(self, revision: int, timeline: int) -> bool:
-        return await self.log.has_reached(revision, timeline)
+    async def has_reached(self, namespace: str, revision: int, timeline: tuple[int, ...]) -> bool:
+        return await self.log.has_reached(revision, timeline[0])
 
     period_ahead = range(0)  # statements and commits always use the same clock
 

@@ -45,7 +45,7 @@ async def watch(transaction: Transaction, call: Call) -> Result:
     record = await call.access.with_pairs(transaction, call.principal, namespace)
     since = await call.access.catalog.since(transaction, namespace)
     if resumed is not None:
-        await _check_timeline(call, resumed)
+        await _check_timeline(call, record.storage_of(namespace), resumed)
     _check_position(command, call, namespace, since, transaction.revision)
     if command.HasField("from_revision") and command.from_revision < record.since >= since > 0:
         raise compacted(f"namespace {namespace} was not public at revision {command.from_revision}", begun=False)
@@ -89,14 +89,16 @@ async def watch(transaction: Transaction, call: Call) -> Result:
     return Result(columns, Watching(watcher), -1)
 
 
-async def _check_timeline(call: Call, resumed: Progress) -> None:
+async def _check_timeline(call: Call, storage: str, resumed: Progress) -> None:
     """Raise 72000 if the store may have lost commits that the client has seen, because it was restored."""
     command = call.request.watch
     if not resumed.timeline or resumed.store != call.engine.store_id:
         return
     if command.replica and command.whole:
         return  # it gets all the pairs again and compares them with its own: see ``_check_view``
-    if not await call.engine.has_reached(command.from_revision, resumed.timeline):
+    if command.members:
+        storage = base.members_storage(storage)
+    if not await call.engine.has_reached(storage, command.from_revision, resumed.timeline):
         raise compacted(
             "cannot resume the watch: the store has been restored to an earlier state, or the position is too old",
             begun=False,

@@ -49,8 +49,8 @@ class Progress(NamedTuple):
     namespace: str = ""
     view: View | None = None
     """None in the positions of releases up to 0.4.0."""
-    timeline: int = 0
-    """``Engine.timeline``, or 0 in the positions of releases up to 0.10.0."""
+    timeline: tuple[int, ...] = ()
+    """``Engine.timeline``. It is empty in the positions of releases up to 0.10.0."""
     time: int = 0
     start: Start | None = None
 

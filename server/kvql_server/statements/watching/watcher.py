@@ -207,8 +207,9 @@ class Watcher:
     def _reached(self, revision: int, key: str, until: int = 0) -> Progress:
         engine = self._call.engine
         initial = self._snapshot is not None
+        timeline = engine.timeline(self._storage)
         return Progress(
-            engine.store_id, self._since, revision, initial, key, self.namespace, self._view, engine.timeline, until
+            engine.store_id, self._since, revision, initial, key, self.namespace, self._view, timeline, until
         )
 
     @property
