@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 import time
+from contextlib import ExitStack
 
 import pytest
 import time_machine
@@ -188,3 +189,35 @@ def test_a_program_that_starts_at_boot_under_a_wrong_clock_erases_nothing(tmp_pa
     if uptime.from_kernel() is None:
         pytest.skip("the uptime of this system can't be simulated")
     check_no_damage(tmp_path, wrong_run)
+
+
+@pytest.fixture
+def reboot(monkeypatch):
+    """Return a function that simulates a reboot after a day of downtime."""
+    if uptime.from_kernel() is None:
+        pytest.skip("the uptime of this system can't be simulated")
+
+    def run():
+        booted = uptime.from_kernel()
+        monkeypatch.setattr(uptime, "boot", lambda: "another boot")
+        monkeypatch.setattr(uptime, "from_kernel", lambda real=uptime.from_kernel: real() - booted + SECOND)
+        stack.enter_context(time_machine.travel(time.time() + DAY_S))
+
+    with ExitStack() as stack:
+        yield run
+
+
+@pytest.mark.parametrize("purge", ["PURGE FROM", "PURGE HISTORY FROM"])
+@pytest.mark.parametrize("condition", ["key = 'gone'", "key <> 'kept' AND key.created_at < now() - INTERVAL '1 hour'"])
+@pytest.mark.parametrize("write", ["UPSERT gone 'PERSONAL' TTL 1h", "PUSH gone 'PERSONAL'; EXPIRE gone 1h"])
+def test_purge_erases_a_pair_that_expired_before_a_reboot(tmp_path, reboot, purge, condition, write):
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.executescript(f"{write}; UPSERT kept 1")
+    reboot()
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        assert con.execute("SELECT key").fetchall() == [("kept",)]
+        assert con.execute(f"{purge} main WHERE {condition}").rowcount == 1
+        assert con.execute("SELECT key").fetchall() == [("kept",)]
+        con.execute("PUT gone 2")
+        assert con.execute("SELECT value FROM HISTORY OF main WHERE key = 'gone'").fetchall() == [(2,)]
+    assert not [file.name for file in tmp_path.iterdir() if b"PERSONAL" in file.read_bytes()]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from math import inf
 
 from kvql_server.engines.erasures import OWN_COMMIT, Erasure
 from kvql_server.sql.history.row_facts import Move
@@ -235,9 +236,12 @@ class Plan:
         if life not in self._beginnings or self._beginnings[life].end < state.end:
             self._beginnings[life] = state
 
-    async def keep_present(self) -> list[Life]:
-        """Let the erased rows keep their present states, for PURGE HISTORY. Return the lives of these rows."""
-        present = [life for life in self.lives if life.end == NOW]
+    async def keep_present(self, time: int) -> list[Life]:
+        """Let the erased rows keep their present states, for PURGE HISTORY. Return the lives of these rows.
+
+        A row that has expired by ``time`` isn't kept, even if the store hasn't removed it yet.
+        """
+        present = [life for life in self.lives if life.end == NOW and (life.last.expires_at or inf) > time]
         for life in present:
             del self.lives[life]
             if len(life.states) > 1:

@@ -56,6 +56,10 @@ async def purge(transaction: Transaction, call: Call) -> Result:
         raise errors.error(
             errors.INVALID, "PURGE requires a WHERE clause", hint="to erase all rows, run: DROP TABLE name PURGE"
         )
+    if not transaction.is_block:
+        # Just after a reboot or a pause, expired pairs are hidden but not in the history yet, so look at them too.
+        # ``now()`` keeps its value.
+        transaction.snapshots.use_store_time()
     name = call.namespace(request.purge_rows.namespace)
     record = await call.access.existing(transaction, call.principal, name, ADMIN)
     if record.view is not None:
@@ -140,7 +144,7 @@ class _Purge:
         await self._former.check_names(len(keys), partial(self._versions, past))
         await past.load(keys)
         await plan.erase([life for key in keys for life in past.lives(key)])
-        present = await plan.keep_present()
+        present = await plan.keep_present(transaction.time)
         states = sorted(plan.states(), key=lambda one: (one[0], one[1].end))
         gaps: dict[str, list[erased_versions.Gap]] = {}
         for key, state in states:
@@ -153,6 +157,11 @@ class _Purge:
         if self._call.request.mode == pb.MODE_DRY_RUN:
             result.rows = [("ERASE", key, past.value(state.entry), None) for key, state in states]
             return result
+        expired = {life.key for life in plan.lives if life.end == NOW}
+        for key in expired:
+            transaction.delete(self._name, key)
+            del gaps[key]  # nothing remains of the row
+        await erased_versions.forget(transaction, past.storage, expired)
         await self._mark_states(plan, present)
         oldest, _ = await self._call.engine.find_oldest(past.storage)
         for key, of_key in gaps.items():
