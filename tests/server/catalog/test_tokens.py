@@ -7,6 +7,7 @@ import base64
 import json
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any
 
 import grpc
@@ -19,6 +20,9 @@ from kvql_server.catalog.passwords import hash_password
 from kvql_server.catalog.records import Catalog, User
 from kvql_server.catalog.tokens import Revocations, Tokens
 from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.disk import clock_file
+from kvql_server.engines.disk.os_files import OsFiles
+from kvql_server.system import uptime
 from kvql_server.transaction import Transaction
 
 from kvql.errors import Error
@@ -165,6 +169,38 @@ def test_a_verified_token_still_expires() -> None:
     tokens.verify(token)
     machine.wait(200)
     assert refuses(tokens, token)
+
+
+@pytest.mark.skipif(not uptime.boot(), reason="this system cannot detect a reboot")
+def test_tokens_follow_the_real_time_just_after_a_reboot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    machine = Machine(time.time_ns() // 1000)
+    engine = Oracle()
+
+    def started() -> Tokens:
+        clock = machine.clock()
+        clock_file.start(clock, OsFiles(), str(tmp_path), 0, may_write=True)
+        tokens = Tokens(engine, Catalog(), 900, 3600, clock)
+        asyncio.run(tokens.load())
+        return tokens
+
+    def logged_in(*, ends: bool = False) -> str:
+        login, _ = asyncio.run(tokens.log_in("ann", User("x")))
+        if ends:
+            asyncio.run(tokens.log_out(tokens.verify(login.access_token), login.refresh_token))
+        return login.access_token
+
+    tokens = started()
+    old = logged_in()
+    monkeypatch.setattr(uptime, "boot", lambda: "another boot")
+    machine.begun += DAY_S * 1_000_000
+    tokens = started()
+    assert refuses(tokens, old)
+    new = logged_in()
+    ended = logged_in(ends=True)
+    machine.wait(70)  # the store's time has caught up by now
+    logged_in(ends=True)  # this forgets the revocations that have expired
+    tokens.verify(new)
+    assert refuses(tokens, ended)
 
 
 def test_a_wrong_system_clock_does_not_revive_an_ended_login() -> None:
