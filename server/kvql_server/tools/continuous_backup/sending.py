@@ -222,7 +222,10 @@ class Sender:
         """Return the pieces of the newest point that are missing or cut. The next attempt sends them again."""
         if (newest := self.newest) is None:
             return []
-        self._lost = self.points.lost(newest.pieces)
+        missing = self.points.lost(newest.pieces)
+        # A newer point may have been added during the listing, so that retention has removed some of these pieces.
+        needed = (self.newest or newest).pieces
+        self._lost = [piece for piece in missing if piece in needed]
         if self._lost:
             self.needs_repair = True
         return [piece.name for piece in self._lost]

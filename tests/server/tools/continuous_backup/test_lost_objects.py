@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 from kvql_server.system import backup_reports
-from kvql_server.tools.continuous_backup import following, in_folder
+from kvql_server.tools.continuous_backup import following, in_folder, retention
 from kvql_server.tools.continuous_backup.errors import Away
 
 from tests.server.tools.continuous_backup.rig import rows
@@ -85,3 +85,22 @@ def test_the_check_skips_the_objects_of_older_points(con, data, backup, monkeypa
     for piece in (pieces[0], pieces[-1]):
         (backup.folder / piece.name).unlink()
     assert backup.points.lost(pieces) == [pieces[0], pieces[-1]]
+
+
+def test_objects_that_expire_during_a_check_are_not_reported(con, data, backup, monkeypatch):
+    with backup.writer(data) as writer:
+        writer.send()
+        list_lost = writer.sender.points.lost
+
+        def after_retention(pieces):
+            con.execute("UPDATE t SET v = 'new'")
+            con.execute("VACUUM")
+            writer.send()
+            retention.prune(writer.sender.points, 0, 0)
+            expired = list_lost(pieces)
+            assert expired
+            return expired
+
+        monkeypatch.setattr(writer.sender.points, "lost", after_retention)
+        assert writer.sender.find_lost() == []
+        assert not writer.sender.needs_repair
