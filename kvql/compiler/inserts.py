@@ -96,6 +96,8 @@ def with_rows(request: pb.Request, values: list[Any]) -> pb.Request:
     made.CopyFrom(request)
     made.insert.ClearField("values")
     made.insert.separate_rows = True
+    # An upsert is often retried although none of its rows is wrong, and the retry must get the same IDs.
+    made.insert.strictly_separate = made.insert.HasField("on_conflict")
     encode_constants(values, made.insert.values)
     return made
 
@@ -159,7 +161,9 @@ class Series:
     async def run(self, execute: Execute, first: pb.Request) -> Result | None:
         """Run the series, given the request of its first statement. Return the result that each statement would have
         had, without a ``last_id``. Return None if nothing has changed, and they must run one by one."""
-        result = await attempt(execute, with_rows(first, self.values), self.size)
+        request = with_rows(first, self.values)
+        request.insert.strictly_separate = True
+        result = await attempt(execute, request, self.size)
         if result is None:
             return None
         changes = of_table(result.changes[0].table, inserted=1) if result.changes else ()

@@ -2602,6 +2602,7 @@ class InsertCommand(_message.Message):
     RESOLUTION_FIELD_NUMBER: _builtins.int
     SEPARATE_ROWS_FIELD_NUMBER: _builtins.int
     MEMBERS_FIELD_NUMBER: _builtins.int
+    STRICTLY_SEPARATE_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """Empty for the namespace in use."""
     width: _builtins.int
@@ -2621,6 +2622,10 @@ class InsertCommand(_message.Message):
     """
     members: _builtins.bool
     """INSERT INTO MEMBERS OF. The columns are key, key.type, member, score, value and key.expires_at."""
+    strictly_separate: _builtins.bool
+    """With `separate_rows`: also fail with 22023 instead of generating an ID or a key. A rollback doesn't return them, so
+    the separate statements would get different ones afterwards.
+    """
     @_builtins.property
     def columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The columns: key, value, key.ttl, key.expires_at, or declared fields. If empty: key and value, or all
@@ -2658,10 +2663,11 @@ class InsertCommand(_message.Message):
         resolution: _builtins.str = ...,
         separate_rows: _builtins.bool = ...,
         members: _builtins.bool = ...,
+        strictly_separate: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["on_conflict", b"on_conflict", "select", b"select", "values", b"values"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alias", b"alias", "columns", b"columns", "default_values", b"default_values", "members", b"members", "namespace", b"namespace", "on_conflict", b"on_conflict", "overriding", b"overriding", "resolution", b"resolution", "returning", b"returning", "select", b"select", "separate_rows", b"separate_rows", "ttl_ms", b"ttl_ms", "values", b"values", "width", b"width"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alias", b"alias", "columns", b"columns", "default_values", b"default_values", "members", b"members", "namespace", b"namespace", "on_conflict", b"on_conflict", "overriding", b"overriding", "resolution", b"resolution", "returning", b"returning", "select", b"select", "separate_rows", b"separate_rows", "strictly_separate", b"strictly_separate", "ttl_ms", b"ttl_ms", "values", b"values", "width", b"width"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

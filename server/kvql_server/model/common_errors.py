@@ -110,3 +110,8 @@ def add_table(error: Error, table: str) -> None:
 
 def column_of(table: str, column: str) -> str:
     return f'column "{short(column)}" of relation "{own_name(table)}"'
+
+
+def not_together(reason: str) -> errors.Error:
+    """Return the error for a merged INSERT (``separate_rows``) whose rows the sender must retry one by one."""
+    return errors.error(errors.INVALID, f"these rows must be inserted one at a time because of {reason}")

@@ -30,6 +30,7 @@ MESSAGES = (
 )  # fmt: skip
 OF_RUNS = {
     "InsertCommand.separate_rows",
+    "InsertCommand.strictly_separate",
     "WriteCommand.statement_sizes",
     "WriteCommand.each",
     "WriteCommand.tell_revisions",

@@ -184,3 +184,54 @@ def test_upserts_are_merged_unless_their_order_matters(admin):
         )
         admin.execute("COMMIT")
         assert (calls_of(admin, "SAVEPOINT"), calls_of(admin, "ROLLBACK")) == (before[0] + 1, before[1] + rollbacks)
+
+
+# ── generated IDs ─────────────────────────────────────────────────────────────────────────────────────────────────
+
+SERIAL = "CREATE TABLE t (id integer PRIMARY KEY, name text UNIQUE, n integer)"
+KEYLESS = "CREATE TABLE t (name text UNIQUE, n integer)"
+SHARED = "CREATE TABLE t (id integer DEFAULT nextval('s') PRIMARY KEY, name text, n integer DEFAULT nextval('s'))"
+NAMES = [(f"name {n % 30}",) for n in range(1, 41)]
+AFTER_A_GIVEN_ID = [(1000, "first"), *[(None, f"name {n}") for n in range(40)]]
+GENERATING = {
+    "a name is repeated": (SERIAL, "INSERT INTO t (name) VALUES (?) ON CONFLICT (name) DO UPDATE SET n = 1", NAMES),
+    "no primary key": (KEYLESS, "INSERT INTO t (name) VALUES (?) ON CONFLICT (name) DO UPDATE SET n = 1", NAMES),
+    "NULL": (SERIAL, "INSERT INTO t (id, name) VALUES (?, ?) ON CONFLICT DO NOTHING", [(None, *n) for n in NAMES]),
+    "an ID is skipped": (SERIAL, "INSERT INTO t (id, name) VALUES (?, ?) ON CONFLICT DO NOTHING", AFTER_A_GIVEN_ID),
+    "an ID is ignored": (SERIAL, "INSERT OR IGNORE INTO t (id, name) VALUES (?, ?)", AFTER_A_GIVEN_ID),
+    "columns share a sequence": (SHARED, "INSERT INTO t (name) VALUES (?)", NAMES),
+}
+
+
+def create_anew(admin, table):
+    admin.executescript(f"DROP TABLE IF EXISTS t; DROP SEQUENCE IF EXISTS s; CREATE SEQUENCE s; {table}")
+    admin.execute("INSERT INTO t (name) VALUES ('first')")
+
+
+@pytest.mark.parametrize("is_postgres", [False, True])
+@pytest.mark.parametrize("case", GENERATING)
+def test_executemany_generates_the_same_ids(server, admin, case, is_postgres):
+    table, insert, rows = GENERATING[case]
+    insert = insert.replace("?", "%s") if is_postgres else insert
+    contents = []
+    for is_many in (False, True):
+        create_anew(admin, table)
+        with port.connect(server) if is_postgres else server.connect("main") as connection:
+            cursor = connection.cursor()
+            cursor.execute("BEGIN")
+            for some in [rows] if is_many else [[row] for row in rows]:
+                cursor.executemany(insert, some)
+            cursor.execute("COMMIT")
+        contents.append(admin.execute("SELECT key.key, * FROM t ORDER BY name, 1").fetchall())
+    assert contents[0] == contents[1]
+
+
+@pytest.mark.parametrize("send", [by_grpc, by_http, by_postgres])
+@pytest.mark.parametrize("table", [SERIAL, KEYLESS])
+def test_a_failed_series_uses_up_no_further_ids(server, admin, send, table):
+    keys = []
+    for alias in (ALIAS, ""):
+        create_anew(admin, table)
+        send(server, ["BEGIN", *[f"INSERT INTO t{alias} (name) VALUES ('{name}')" for (name,) in NAMES], "COMMIT"])
+        keys.append(admin.execute("INSERT INTO t (name) VALUES ('next') RETURNING key.key").fetchall())
+    assert keys[0] == keys[1]

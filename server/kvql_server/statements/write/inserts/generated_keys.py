@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from kvql_server.catalog.records import NAMESPACE, SEQUENCE
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Unchanged
+from kvql_server.model.common_errors import not_together
 from kvql_server.model.permitted_key_ranges import denied
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
@@ -26,6 +27,8 @@ async def keys_for(transaction: Transaction, call: Call, namespace: str, keys: l
     reach = transaction.reach(namespace)
     if reach is not None and not reach.may_write(None):
         raise denied(namespace)
+    if call.request.insert.strictly_separate:
+        raise not_together("generated keys")
     place = SEQUENCE + transaction.storage(namespace)
     record = await transaction.get(SYSTEM_NAMESPACE, NAMESPACE + namespace)
 

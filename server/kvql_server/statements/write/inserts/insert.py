@@ -6,13 +6,13 @@ import time
 from contextlib import ExitStack, closing
 from typing import Final
 
-from kvql import errors
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, Namespace, encode
 from kvql_server.engines import python_gc_tuning
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model import validation
+from kvql_server.model.common_errors import not_together
 from kvql_server.request.context import Call
 from kvql_server.request.time_slices import aside
 from kvql_server.sql import expressions
@@ -63,10 +63,7 @@ async def _insert(transaction: Transaction, call: Call, source: SourceOf, writte
     if new:
         await call.note_new_namespace(transaction, namespace)
     if command.separate_rows and command.resolution == "REPLACE" and _replaces_related_rows(record):
-        raise _not_together()
-    if command.separate_rows and not call.dialect.has_editions and _takes_sequence_values(command, record):
-        # here a rollback doesn't return them, so a row-by-row retry after a failure would get different values
-        raise _not_together("sequences")
+        raise not_together("foreign keys")
     if transaction.writes.is_load:
         import_bulk_commits.check(transaction, call, namespace, record)
     transaction.will_read(("value", "key.ttl"))
@@ -105,7 +102,7 @@ async def _insert_all(
 
     conflicts, returning = await aside(call.work, _steps(command), compiled)
     if command.separate_rows and conflicts.depends_on_order:
-        raise _not_together("ON CONFLICT DO UPDATE")
+        raise not_together("ON CONFLICT DO UPDATE")
     if is_new:
         transaction.put(SYSTEM_NAMESPACE, NAMESPACE + namespace, encode(record), None)
     default = default_end(call, record, now)
@@ -140,22 +137,12 @@ def _replaces_related_rows(record: Namespace) -> bool:
     return has_unique and bool(record.foreign_keys or record.children)
 
 
-def _takes_sequence_values(command: pb.InsertCommand, record: Namespace) -> bool:
-    """Return whether the statement omits a column whose default comes from a sequence."""
-    given = set(command.columns) or {field.name for field in record.fields[: command.width]}
-    return any(field.sequence and field.name not in given for field in record.fields)
-
-
-def _not_together(reason: str = "foreign keys") -> errors.Error:
-    return errors.error(errors.INVALID, f"these rows must be inserted one at a time because of {reason}")
-
-
 async def _check_separately(
     transaction: Transaction, call: Call, namespace: str, record: Namespace, keys: list[str]
 ) -> None:
     """Refuse what separate INSERTs of these written rows would refuse, but a check at the end would not see."""
     if len(set(keys)) < len(keys):  # a row was replaced before its check
-        raise _not_together()
+        raise not_together("foreign keys")
     if namespace in record.children:
         from kvql_server.statements.constraints.checking import check_order
 

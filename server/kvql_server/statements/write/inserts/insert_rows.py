@@ -324,11 +324,25 @@ class Converter:
             if missing in column:
                 if transaction.writes.is_load and column.count(missing) < len(column):
                     raise import_bulk_commits.refusal("the numbers of a sequence depend on which other rows are stored")
+                if call.request.insert.separate_rows and not self._may_number_together(call, column):
+                    raise common_errors.not_together("sequences")
                 await fill(transaction, call, field.sequence, column, missing)
                 for (at, whole), number in zip(wholes.items(), column, strict=False):
                     whole[field.name] = number
                     columns[VALUE][at] = Json.dump(whole)
         return list(zip(*columns.values(), strict=True))
+
+    def _may_number_together(self, call: Call, column: list[Any]) -> bool:
+        """Return whether merged statements may take the numbers for all rows of a column at once."""
+        command = call.request.insert
+        # A rollback doesn't return the numbers, so a row-by-row retry would get different ones.
+        if command.strictly_separate or not call.dialect.has_editions:
+            return False
+        # A sequence skips past a given ID, but only if that row is stored.
+        if command.resolution and column.count(defaults.DEFAULT) < len(column):
+            return False
+        # Columns that share a sequence take their numbers alternately.
+        return len({field.sequence for field in self.counted}) == len(self.counted)
 
     def row(self, number: int, values: Sequence[Any], now: int, start: int) -> Proposed:
         """Convert one row at the time ``now``. A time to live begins at ``start``. Errors say which value of the row
