@@ -42,6 +42,8 @@ def gather(
         return None
     if not inserts.merges(node) or getattr(node, "resolution", None):
         return None
+    if getattr(node, "on_conflict", None) and session.has_own_limit:  # the limit is meant for each statement
+        return None
     values = _values(session, statement, arguments)
     if values is None:
         return None

@@ -387,8 +387,10 @@ async def _write_row(
     elif is_taken:
         transaction.add_obstacle(transaction.storage(namespace), key, lock_modes.OUTCOME)
         raise conflicts.exists(key, value, number)
-    seen[key] = None
-    if ends is not None and ends <= transaction.time and not rivals:
+    is_expired = ends is not None and ends <= transaction.time and not rivals
+    if not (is_expired and call.request.insert.separate_rows):  # a later statement would find the key free
+        seen[key] = None
+    if is_expired:
         return []  # do not insert a pair whose expiry time has passed
     facts = "" if conflicts.inserted is None else conflicts.inserted.text(value)
     transaction.put(namespace, key, value, ends, effect=INSERTED if entry is None else UPDATED, facts=facts)

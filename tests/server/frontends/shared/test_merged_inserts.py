@@ -1,5 +1,7 @@
 """Merged INSERTs give the same results, errors and history as separate ones, on every interface."""
 
+from datetime import UTC, datetime
+
 import psycopg
 import pytest
 
@@ -24,6 +26,7 @@ WRONG_ROWS = {
     "width": "(30, 0, 'x', 1, 1)",
     "expression": "(30, 0, 'x', 1 + 1)",
 }
+PASSWORD = "correct horse battery"
 ALIAS = " AS t"
 """A statement with an alias is never part of a series."""
 
@@ -235,3 +238,61 @@ def test_a_failed_series_uses_up_no_further_ids(server, admin, send, table):
         send(server, ["BEGIN", *[f"INSERT INTO t{alias} (name) VALUES ('{name}')" for (name,) in NAMES], "COMMIT"])
         keys.append(admin.execute("INSERT INTO t (name) VALUES ('next') RETURNING key.key").fetchall())
     assert keys[0] == keys[1]
+
+
+# ── other rules that apply to each statement ──────────────────────────────────────────────────────────────────────
+
+
+def test_a_check_option_does_not_see_later_rows():
+    with kvql.connect(":memory:", autocommit=True) as connection:
+        connection.executescript("""
+            CREATE TABLE t (id integer PRIMARY KEY, n integer);
+            CREATE VIEW v AS SELECT * FROM t WHERE n IN (SELECT id FROM t) WITH CHECK OPTION
+        """)
+        series = [f"INSERT INTO v VALUES ({n}, 39)" for n in range(40)]
+        assert by_client(connection._client, ["BEGIN", *series])[1][1] == "44000"
+        connection.execute("BEGIN")
+        with pytest.raises(kvql.Error, match="check option"):
+            connection.executemany("INSERT INTO v VALUES (?, 39) ON CONFLICT DO NOTHING", [(n,) for n in range(40)])
+        connection.execute("ROLLBACK")
+
+
+def test_an_expired_row_does_not_block_its_key():
+    insert = "INSERT INTO pairs (key, value, key.expires_at) VALUES (?, 1, ?) ON CONFLICT DO NOTHING"
+    rows = [(f"k{n}", end) for n in range(20) for end in (datetime(2001, 1, 1, tzinfo=UTC), None)]
+    with kvql.connect(":memory:") as connection:
+        assert connection.executemany(insert, rows).rowcount == 20
+
+
+@pytest.mark.parametrize("limit", ["timeout", "statement_timeout"])
+def test_a_time_limit_applies_to_each_upsert(server, admin, limit):
+    admin.executescript(TABLES)
+    admin.executescript(f"CREATE USER with_{limit} PASSWORD '{PASSWORD}'; GRANT WRITE ON NAMESPACE t TO with_{limit}")
+    if limit == "statement_timeout":
+        admin.execute("ALTER USER with_statement_timeout SET (statement_timeout = 30s)")
+    insert = "INSERT INTO t (id, name, n) VALUES (?, ?, ?) ON CONFLICT DO NOTHING"
+    before = calls_of(admin, "SAVEPOINT") - calls_of(admin, "ROLLBACK")
+    with server.connect("main", user=f"with_{limit}", password=PASSWORD) as connection:
+        connection.execute("BEGIN")
+        assert connection.executemany(insert, PLAIN, timeout=30 if limit == "timeout" else None).rowcount == 60
+        connection.execute("COMMIT")
+    assert calls_of(admin, "SAVEPOINT") - calls_of(admin, "ROLLBACK") == before  # no merged statement was kept
+
+
+@pytest.mark.parametrize(("timeout", "is_merged"), [("0", True), ("30s", False)])
+def test_a_postgres_session_with_a_time_limit_merges_no_upserts(server, admin, timeout, is_merged):
+    admin.executescript(TABLES)
+    before = calls_of(admin, "SAVEPOINT")
+    with port.connect(server) as connection:
+        connection.execute(f"BEGIN; SET statement_timeout = '{timeout}'")
+        # libpq sends the whole pipeline at once, so the server finds the later rows when it reads the first ones
+        pgconn = connection.pgconn
+        pgconn.prepare(b"upsert", b"INSERT INTO t (id) VALUES ($1) ON CONFLICT DO NOTHING")
+        pgconn.enter_pipeline_mode()
+        for n in range(1, 61):
+            pgconn.send_query_prepared(b"upsert", [b"%d" % n])
+        pgconn.pipeline_sync()
+        tags = [list(iter(pgconn.get_result, None))[0].command_status for _ in range(61)]
+        pgconn.exit_pipeline_mode()
+    assert tags[:60] == [b"INSERT 0 1"] * 60
+    assert (calls_of(admin, "SAVEPOINT") > before) == is_merged

@@ -27,6 +27,7 @@ from kvql_server.statements.write.put_decoding import DEFAULT_TTL
 from kvql_server.statements.write.returning import Returning
 from kvql_server.statements.write.row_writer import Applier
 from kvql_server.statements.write.updates.assignments import time_of
+from kvql_server.system.user_limits import STATEMENT_TIMEOUT
 from kvql_server.transaction import Transaction
 
 _MANY_VALUES: Final = 2048
@@ -64,6 +65,10 @@ async def _insert(transaction: Transaction, call: Call, source: SourceOf, writte
         await call.note_new_namespace(transaction, namespace)
     if command.separate_rows and command.resolution == "REPLACE" and _replaces_related_rows(record):
         raise not_together("foreign keys")
+    if command.separate_rows and written_keys is not None:  # the check would see the later rows
+        raise not_together("a view's CHECK OPTION")
+    if command.strictly_separate and _has_statement_limits(call):
+        raise not_together("limits that apply to each statement")
     if transaction.writes.is_load:
         import_bulk_commits.check(transaction, call, namespace, record)
     transaction.will_read(("value", "key.ttl"))
@@ -135,6 +140,14 @@ def _replaces_related_rows(record: Namespace) -> bool:
     key = record.enforced_by_keys
     has_unique = any(one.unique and not (key and key.name == one.name) for one in record.indexes)
     return has_unique and bool(record.foreign_keys or record.children)
+
+
+def _has_statement_limits(call: Call) -> bool:
+    """Return whether the request has a timeout, or its user has a statement timeout or a rate limit."""
+    account = call.lane.account
+    if account is not None and (account.pace is not None or account.limits.get(STATEMENT_TIMEOUT)):
+        return True
+    return bool(call.request.deadline_ms)
 
 
 async def _check_separately(
