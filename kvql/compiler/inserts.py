@@ -8,6 +8,9 @@ The rows come from ``executemany``, or from a *series* in a script, whose statem
 Merging must not change the outcome. The merged request has ``separate_rows``, so the store rejects it wherever separate
 statements could behave differently. It runs under a savepoint (``attempt``). If it is rejected for any reason, it is
 rolled back and the caller runs the statements one by one, which also finds the row to blame.
+
+A rollback doesn't return generated IDs, so series and upserts are also ``strictly_separate``: the store rejects them
+before it generates one. ``executemany`` of a plain INSERT may generate IDs, because it is only retried if a row fails.
 """
 
 from __future__ import annotations

@@ -2624,7 +2624,8 @@ class InsertCommand(_message.Message):
     """INSERT INTO MEMBERS OF. The columns are key, key.type, member, score, value and key.expires_at."""
     strictly_separate: _builtins.bool
     """With `separate_rows`: also fail with 22023 instead of generating an ID or a key. A rollback doesn't return them, so
-    the separate statements would get different ones afterwards. It also fails if a timeout or a rate limit applies.
+    the separate statements would get different ones afterwards. It also fails if a timeout or a rate limit applies,
+    and instead of waiting for a lock.
     """
     @_builtins.property
     def columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:

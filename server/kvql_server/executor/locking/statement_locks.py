@@ -22,6 +22,7 @@ from kvql_server.executor import on_demand, retry_policy
 from kvql_server.executor.handlers import handler_of
 from kvql_server.executor.lifecycle import Repeat
 from kvql_server.executor.locking import definition_locks
+from kvql_server.model.common_errors import not_together
 from kvql_server.request import lock_modes as modes
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.errors import Restart
@@ -58,8 +59,12 @@ class Locking:
         """The conditions that nobody has committed one of the statement's unique values since its snapshot."""
 
     async def _take(self, name: Name, mode: int) -> None:
-        if not self._locker.try_take(name, mode, is_firm=self._is_firm):
-            await self._locker.take(name, mode, self._call.work, is_firm=self._is_firm)
+        if self._locker.try_take(name, mode, is_firm=self._is_firm):
+            return
+        # If the wait failed, only separate statements could tell which row it was for.
+        if self._call.request.insert.strictly_separate:
+            raise not_together("another transaction's lock")
+        await self._locker.take(name, mode, self._call.work, is_firm=self._is_firm)
 
     def _may_lock_table(self, storage: str) -> bool:
         """Return whether the user may write all rows. A cascade also reaches tables for which this is not known."""

@@ -292,7 +292,19 @@ def test_a_postgres_session_with_a_time_limit_merges_no_upserts(server, admin, t
         for n in range(1, 61):
             pgconn.send_query_prepared(b"upsert", [b"%d" % n])
         pgconn.pipeline_sync()
-        tags = [list(iter(pgconn.get_result, None))[0].command_status for _ in range(61)]
+        tags = [result.command_status for _ in range(61) for result in iter(pgconn.get_result, None)]
         pgconn.exit_pipeline_mode()
     assert tags[:60] == [b"INSERT 0 1"] * 60
     assert (calls_of(admin, "SAVEPOINT") > before) == is_merged
+
+
+def test_a_lock_timeout_is_reported_for_the_row_that_waits(server, admin):
+    admin.executescript(TABLES)
+    with server.connect("main") as other:
+        other.execute("BEGIN")
+        other.execute("SELECT * FROM t WHERE id = 0 FOR UPDATE").fetchall()
+        series = [f"INSERT INTO t (id, boss) VALUES ({n}, {0 if n == 20 else 'NULL'})" for n in range(1, 31)]
+        answers = by_postgres(server, ["SET lock_timeout = 20", *series])
+        other.execute("ROLLBACK")
+    assert [tag for tag, _ in answers[1:-1]] == [b"INSERT 0 1"] * 19
+    assert b"lock timeout" in answers[-1][1]
