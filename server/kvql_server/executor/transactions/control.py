@@ -190,7 +190,7 @@ def savepoint_plainly(call: Call) -> Result | None:
     """Carry out SAVEPOINT or RELEASE in embedded mode. If it would fail, do nothing and return None."""
     command = call.request.transaction
     try:
-        call.pipeline.authorize(call)
+        step(call.pipeline.authorize(call))
         return step(_savepoint(call, command.action, command.name))
     except errors.Error:
         return None

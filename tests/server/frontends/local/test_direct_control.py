@@ -6,7 +6,7 @@ import sys
 from contextlib import closing
 
 import pytest
-from kvql_server.executor import Executor
+from kvql_server.executor import Executor, rules
 from kvql_server.frontends.local import session
 from kvql_server.frontends.local.shared import Shared
 
@@ -149,3 +149,15 @@ def test_savepoints_have_the_same_outcomes_as_requests(tmp_path):
         return found
 
     assert outcomes(tmp_path / "direct", None) == outcomes(tmp_path / "requests", WAIT_S)
+
+
+def test_a_rule_can_refuse_a_savepoint(con, requests, monkeypatch):
+    def refuse(statement):
+        if statement.request.transaction.action == pb.TransactionCommand.SAVEPOINT:
+            raise kvql.errors.error(kvql.errors.PERMISSION_DENIED, "savepoints are forbidden")
+
+    monkeypatch.setattr(rules, "RULES", [*rules.RULES, refuse])
+    con.execute(ADD, [1])
+    with pytest.raises(kvql.Error, match="savepoints are forbidden"):
+        con.execute("SAVEPOINT a")
+    assert con.transaction_state == "failed"
