@@ -289,12 +289,24 @@ class Program:
         results = [*self._alternatives([*children[1::2], *last], below), Fixed(None)]
         if subject is None:
             tests = [below(child, is_test=True) for child in children[::2]]
-        elif subject.contains & VOLATILE:
+        elif subject.contains & VOLATILE or self._changes_rules(node, subject, children[::2]):
             return Opaque()
         else:
             equal, left = Node(pb.Step(op=pb.OP_EQ)), (below(subject), self._items[subject])
             tests = [self._operator(equal, [left, (below(child), self._items[child])]) for child in children[::2]]
         return Choice([*zip(tests, results, strict=False), (None, results[len(tests)])])
+
+    def _changes_rules(self, case: Node, subject: Node, others: Sequence[Node]) -> bool:
+        """Return whether a CASE follows the rules for documents, but one of its comparisons wouldn't on its own.
+
+        One field is enough for the whole CASE, so ``CASE 'a' WHEN 5 THEN name END`` is valid, unlike ``'a' = 5``."""
+        items = self._items
+        if self._rules.dialect.for_documents is None:
+            return False
+        if not untyped.are_for_documents(case.step, "", [items[child] for child in case.children]):
+            return False
+        equal = pb.Step(op=pb.OP_EQ)
+        return not all(untyped.are_for_documents(equal, "", [items[subject], items[other]]) for other in others)
 
     def _alternatives(self, nodes: Sequence[Node], below: Callable[..., Term]) -> list[Term]:
         """Return the terms for the results of CASE, or the arguments of ``coalesce``."""

@@ -77,6 +77,25 @@ def test_the_first_row_that_fails_is_reported(text: str) -> None:
         assert columns.answer(connection, text) == expected
 
 
+@pytest.mark.parametrize(
+    "expression",
+    [
+        "CASE 'k3' WHEN 5 THEN 1 WHEN u THEN 2 ELSE 3 END",
+        "CASE '5' WHEN 5 THEN 1 WHEN u THEN 2 ELSE 3 END",
+        "CASE 'k3' WHEN 5 THEN u END",
+        "CASE CAST(day AS date) WHEN 'never' THEN u ELSE 'other' END",
+    ],
+)
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
+def test_a_case_with_a_field_compares_by_the_rules_for_documents(expression: str) -> None:
+    with columns.forced(columns.SMALL), kvql.connect(":memory:", autocommit=True) as connection:
+        connection.executemany("PUT ? ?", [(f"k{n:02}", {"u": f"k{n}", "day": "2030-01-02"}) for n in range(90)])
+        text = f"SELECT key, {expression} FROM main ORDER BY key"
+        with columns.without():
+            expected = columns.answer(connection, text)
+        assert columns.answer(connection, text) == expected
+
+
 FAULTS = {
     "round to the floor": (numbers, "_ROUNDINGS", {**numbers._ROUNDINGS, "round": numbers._ROUNDINGS["floor"]}),
     "< as <=": (comparisons, "TESTS", {**comparisons.TESTS, pb.OP_LT: comparisons.TESTS[pb.OP_LE]}),
