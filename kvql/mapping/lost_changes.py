@@ -10,10 +10,12 @@ beginning show what it does with the value. Each place in the caller's code is a
 
 from __future__ import annotations
 
-from types import CodeType, FrameType
+from decimal import Decimal
+from types import CodeType, FrameType, NoneType
 from typing import Final, Literal
 
-_Change = Literal["assignment", "method", ""]
+_Change = Literal["assignment", "method", "inner method", ""]
+"""An inner method is called on a part of the value, as in ``store["ann"]["tags"].append("new")``."""
 _ASSIGNMENTS: Final = ("STORE_SUBSCR", "STORE_SLICE", "STORE_ATTR", "DELETE_SUBSCR", "DELETE_ATTR")
 _METHODS: Final = ("append", "extend", "insert", "remove", "clear", "sort", "reverse", "update")
 """The methods of lists and dicts that do nothing but change them."""
@@ -31,12 +33,23 @@ def refuse_lost_change(caller: FrameType, value: object) -> None:
             _places.clear()
         known = _places[place] = _change_after(code, caller.f_lasti), code
     change = known[0]
-    # another class may have a method of the same name that does something else
-    if change == "assignment" or (change and type(value) in (dict, list)):
+    if not change:
+        return
+    # another class may have an attribute of the same name that does something else
+    if change == "assignment" or (type(value) in (dict, list) and (change == "method" or not _has_other_types(value))):
         raise TypeError(
             "store[key] returns a copy of the value, so this change would be lost; "
             "read the value into a variable, change it, and assign it to store[key]"
         )
+
+
+def _has_other_types(value: object) -> bool:
+    """Return whether the value contains anything but the types of JSON, as it can with the option ``type``."""
+    if type(value) is dict:
+        return any(map(_has_other_types, value.values()))
+    if type(value) is list:
+        return any(map(_has_other_types, value))
+    return type(value) not in (str, int, bool, float, NoneType, Decimal)
 
 
 def _change_after(code: CodeType, offset: int) -> _Change:
@@ -48,18 +61,22 @@ def _change_after(code: CodeType, offset: int) -> _Change:
     if not own.opname.startswith("BINARY_") or own.positions is None or own.positions.col_offset is None:
         return ""
     start, end = _range(own.positions)
+    is_inner = False
     for one in instructions[instructions.index(own) + 1 :]:
         if one.positions is None or one.positions.col_offset is None:
             continue
         other_start, other_end = _range(one.positions)
+        if "CALL" in one.opname and other_start[0] > start[0]:
+            return ""  # if a method's name is on a later line than its object, Python makes the call begin there
         if other_start != start or other_end <= end:
             continue
         if one.opname in _ASSIGNMENTS:
             return "assignment"
         if one.opname in ("LOAD_METHOD", "LOAD_ATTR") and one.argval in _METHODS:
-            return "method"
+            return "inner method" if is_inner else "method"
         if "CALL" in one.opname:
             return ""  # the result of a call needn't be a part of the value
+        is_inner = True
     return ""
 
 

@@ -31,7 +31,7 @@ from kvql.mapping.backend import Backend
 from kvql.mapping.coding import Coding, TableColumn, coding_for
 from kvql.mapping.options import OpenOptions, ValueOptions, no_effect, refuse_unused, take_value_limit
 from kvql.mapping.pairs import Pairs
-from kvql.mapping.values import MISSING, Coder, K, V, checked_namespace, checked_prefix, unchanged
+from kvql.mapping.values import MISSING, Coder, K, V, checked_namespace, checked_prefix, unchanged, with_floats
 from kvql.pool import ConnectionPool
 from kvql.replica.one_state import Listed, Listing, Place, calling_place
 from kvql.replica.options import MAX_BYTES, Options, checked_options
@@ -478,7 +478,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
             raise KeyError(key)
         value = self._value_for(text, stored) if self._value_encoding else self._decode(stored)
         # a pickle or a decoder's result can stand for something outside the store, which a change would reach
-        if type(stored) is Json or (type(stored) in (dict, list) and type(value) is type(stored)):
+        if type(stored) is Json or (type(stored) in (dict, list) and self._decode in (unchanged, with_floats)):
             _lost_changes().refuse_lost_change(sys._getframe(1), value)
         return value
 

@@ -55,6 +55,7 @@ def test_a_change_that_would_be_lost_is_refused(store, statement):
         ("out = {}; out[store['doc']['n']] = store['list'][0]", {1: 2}),
         ("out = []; out.append(store['list'].pop())", [1]),
         ("out = []; store['doc'].get('absent', out).append(7)", [7]),
+        ("out = {}; store['doc'] \\\n .get('absent', out)['n'] = 3", {"n": 3}),
         ("out = {}; (store['doc'] and out)['n'] = 3", {"n": 3}),
         ("(out := store['doc'])['n'] = 4", DOCUMENT | {"n": 4}),
     ],
@@ -73,9 +74,25 @@ def test_a_typed_object_is_a_copy_too():
         assert users["ann"].update() == 31
 
 
-def test_the_result_of_a_decoder_may_be_changed():
+def test_an_object_inside_a_list_may_have_a_method_with_the_same_name():
+    with kvql.open(":memory:", type=list[User]) as teams:
+        teams["red"] = [User(31)]
+        assert teams["red"][0].update() == 31
+        with pytest.raises(TypeError, match="would be lost"):
+            teams["red"].append(User(32))
+
+
+def test_a_document_with_floats_is_a_copy_too():
+    with kvql.open(":memory:", floats=True) as store:
+        store["a"] = {"sizes": [1.5]}
+        with pytest.raises(TypeError, match="would be lost"):
+            store["a"]["sizes"].append(2.5)
+
+
+@pytest.mark.parametrize("encoder", [str, lambda name: {"id": name}], ids=["string", "document"])
+def test_the_result_of_a_decoder_may_be_changed(encoder):
     shared = {"name": {}}
-    with kvql.open(":memory:", encoder=str, decoder=shared.get) as store:
+    with kvql.open(":memory:", encoder=encoder, decoder=lambda _: shared["name"]) as store:
         store["a"] = "name"
         store["a"]["n"] = 1
     assert shared == {"name": {"n": 1}}
