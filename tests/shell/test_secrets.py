@@ -41,6 +41,7 @@ SETUP = f"""
     PUSH tokens {MARK}-1;
     PUSH tokens {MARK}-2;
 """
+COPY = "INSERT INTO plain SELECT key, value FROM main"
 Run = Callable[..., tuple[int, str]]
 
 
@@ -76,7 +77,9 @@ def test_an_explicit_read_returns_the_value(run: Run, statement: str) -> None:
         "SHOW DIFF FROM plain TO main",
         f"BEGIN; UPSERT db {MARK}-next; SHOW DIFF TRANSACTION; ROLLBACK",
         f"BEGIN; USE lists; PUSH tokens {MARK}-3; SHOW DIFF TRANSACTION; ROLLBACK",
-        "BEGIN; INSERT INTO plain SELECT key, value FROM main; SHOW DIFF TRANSACTION; ROLLBACK",
+        f"BEGIN; {COPY}; SHOW DIFF TRANSACTION; ROLLBACK",
+        f"BEGIN; {COPY}; ALTER NAMESPACE plain RENAME TO other; SHOW DIFF TRANSACTION; ROLLBACK",
+        f"CREATE NAMESPACE b; BEGIN; {COPY}; INSERT INTO b SELECT key, value FROM plain; SHOW DIFF TRANSACTION; COMMIT",
         "DESCRIBE main",
         f"DRY RUN UPSERT db {MARK}-next",
         "DRY RUN DELETE FROM main",
@@ -94,6 +97,12 @@ def test_a_display_hides_the_value(run: Run, statement: str) -> None:
     code, said = run("./vault", "-c", statement)
     assert code == 0 and "(hidden)" in said, said
     assert MARK not in said and "7007" not in said
+
+
+def test_a_diff_shows_ordinary_values_if_no_statement_could_copy_a_secret(run: Run) -> None:
+    script = f"BEGIN; UPSERT db {MARK}-next; INSERT INTO plain VALUES ('a', 'visible'); SHOW DIFF TRANSACTION; ROLLBACK"
+    code, said = run("./vault", "-c", script)
+    assert code == 0 and "visible" in said and MARK not in said
 
 
 @pytest.mark.parametrize(

@@ -108,8 +108,9 @@ def censor_result(transaction: Transaction, call: Call, result: Result) -> None:
         rows.censor = partial(censor, used)
     if command not in _WITHOUT_VALUES and command not in _WITH_OWN_NOTICES:
         _censor_notices(used, result)
-        if COMMANDS[command or ""].writes:
-            transaction.names.beside_secrets |= frozenset(transaction.names.opened)
+        names = transaction.names
+        if COMMANDS[command or ""].writes and names.opened.keys() - names.secrets.keys():
+            names.may_have_copied_secrets = True
     if call.request.mode == pb.MODE_DRY_RUN:
         _censor_preview(used, result)
 

@@ -17,7 +17,7 @@ SECRET_READS_MAX: Final = 1_000
 class Names:
     """Translates between the name of a namespace and its *storage*, under which the engine keeps its pairs."""
 
-    __slots__ = ("beside_secrets", "horizons", "opened", "reaches", "secrets", "storages", "with_collections")
+    __slots__ = ("horizons", "may_have_copied_secrets", "opened", "reaches", "secrets", "storages", "with_collections")
 
     def __init__(self) -> None:
         self.storages: dict[str, str] = {}
@@ -34,8 +34,9 @@ class Names:
         self.secrets: dict[str, dict[str, None]] = {}
         """The secret namespaces that the transaction has opened, each with the keys whose values were read, and which
         the audit log doesn't have yet (``request.secrets``)."""
-        self.beside_secrets: frozenset[str] = frozenset()
-        """The namespaces that a write has used together with a secret one, and so may have copied its values to."""
+        self.may_have_copied_secrets = False
+        """Whether a write has used both a secret namespace and an ordinary one. Later statements can move the copied
+        values to any other namespace."""
 
     def open(self, namespace: str, storage: str, reach: Reach | None) -> None:
         self.opened[namespace] = reach

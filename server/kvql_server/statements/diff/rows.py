@@ -66,8 +66,8 @@ class DiffRows:
         self._notices = notices
         self._closing = closing
         self.hides_secrets = False
-        self.also_hidden: frozenset[str] = frozenset()
-        """The namespaces whose values are hidden although they aren't secret."""
+        self.hides_all = False
+        """Whether the values of ordinary namespaces are hidden too, because they may be copies of secrets."""
         self.names: Names | None = None
         """If the rows have secret values, this records their keys for the audit log."""
         self._hides_expiry = False
@@ -131,7 +131,7 @@ class DiffRows:
             async for key, found, is_long in pairs:
                 if self.names is not None and table.is_secret:
                     self.names.note_secret_reads(table.namespace, [key])
-                is_hidden = (self.hides_secrets and table.is_secret) or table.namespace in self.also_hidden
+                is_hidden = (self.hides_secrets and table.is_secret) or self.hides_all
                 rows = self._rows(table.namespace, key, found, is_hidden=is_hidden)
                 is_first_page = True
                 while some := await work.aside(_next_page, rows) if is_long else _next_page(rows):
@@ -213,7 +213,7 @@ class DiffRows:
             contents = await members.contents(before, after, key, kinds[0], self._call.work, memory)
             found = differences.differences(*contents)
             is_secret = before.heads.record.is_secret or after.heads.record.is_secret
-            if (self.hides_secrets and is_secret) or after.heads.namespace in self.also_hidden:
+            if (self.hides_secrets and is_secret) or self.hides_all:
                 found = (one._replace(path=()) for one in found)  # the members of a set are in the paths
             return found, True
         if is_identical(old, new):

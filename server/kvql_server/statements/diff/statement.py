@@ -73,7 +73,7 @@ async def open_report(
     )
     if is_displayed:
         rows.hides_secrets = True
-        rows.also_hidden = transaction.names.beside_secrets if command.transaction else frozenset()
+        rows.hides_all = command.transaction and transaction.names.may_have_copied_secrets
     else:
         rows.names = transaction.names
         for name in [name for name, record in found.used if record.is_secret]:
