@@ -79,10 +79,23 @@ class ColumnChecks:
             undecided = {name: one for file in reversed(files) for name, one in file.undecided.items()}
             uses = [(one, self._unsafe_use(FileColumn(source, name), one)) for name, one in undecided.items()]
             if unsafe := [(one, use) for one, use in uses if use is not None]:
-                raise self._located(source, refusal([one for one, _ in unsafe], unsafe[0][1].value))
+                columns = [self._with_fitting_hint(FileColumn(source, one.column), one) for one, _ in unsafe]
+                raise self._located(source, refusal(columns, unsafe[0][1].value))
+
+    def _with_fitting_hint(self, column: FileColumn, undecided: Undecided) -> Undecided:
+        """Don't suggest reading a column as text if the statement would then be wrong, or be refused again."""
+        flow = self._flow
+        if column in flow.quantities or column in flow.arithmetic or any(column in one.columns for one in flow.ranges):
+            return undecided.for_ordering(allows_text=False)
+        if any(column in one.columns for one in flow.rankings):
+            return undecided.for_ordering(allows_text=True)
+        return undecided
 
     def _refuse_text_as_number(self, column: FileColumn, use: Use) -> None:
         """Raise an error if a column that was inferred to be text has a cell that a numeric use would skip."""
+        if self._may_have_strings(column) and (mixture := self._mixture(column)).units and not mixture.is_text:
+            undecided = Undecided(".".join(mixture.path), mixture.cause, mixture.hint(allows_text=False))
+            raise self._located(column.source, refusal([undecided], use.value))
         if not self._any(column, _is_inferred_text):
             return
         cell = next((cell for cell in self._cells(column) if not _is_number(cell)), None)
@@ -219,8 +232,11 @@ class ColumnChecks:
             mixture = self._mixture(column)
             if not mixture.has_numbers_as_strings or (mixture.is_sorted_correctly and not ranking.is_sum):
                 continue
-            if mixture.words or ranking.operand is None or not (mixture.numbers or ranking.is_sum):
-                undecided = Undecided(".".join(mixture.path), mixture.cause, mixture.hint)
+            is_ambiguous = mixture.words or mixture.units or not (mixture.numbers or ranking.is_sum)
+            if is_ambiguous or ranking.operand is None:
+                undecided = Undecided(
+                    ".".join(mixture.path), mixture.cause, mixture.hint(allows_text=not ranking.is_sum)
+                )
                 raise self._located(column.source, refusal([undecided], ranking.use.value))
             needs_cast = True
         return needs_cast

@@ -116,6 +116,8 @@ class ColumnFlow:
         """The operands that are compared with a number, or added up."""
         self.quantities: dict[FileColumn, Use] = {}
         """The columns of those operands, unless they are only tested for equality, as a code may be."""
+        self.arithmetic: set[FileColumn] = set()
+        """The operands of operators such as ``+``."""
         self.rankings: list[Ranking] = []
         self.ranges: list[Ranking] = []
         """The operands of comparisons such as ``<``, unless they are compared with a number."""
@@ -400,6 +402,10 @@ class ColumnFlow:
                 self._operands(node, scope, Use.TEXT if kind.name.lower() in _TEXT_TYPES else Use.CAST)
             case ast.Like() | ast.Chain(rest=(("||", _), *_)):
                 self._operands(node, scope, Use.TEXT)
+            case ast.Chain(first, rest):
+                columns = self._values([first, *[operand for _, operand in rest]], scope)
+                self._use(columns, Use.COMPUTE)
+                self.arithmetic |= columns
             case ast.Call(name):
                 self._condition(node.filter, scope)
                 self._operands((node.order_by, node.over), scope, Use.SORT)

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from kvql.errors import Error
-from kvql.files.hints import Clause, FileHint, clauses_in
+from kvql.errors import Error, Reason
+from kvql.files.hints import Clause, FileHint, best_clauses, choices_in
 
 _OF_LAYOUT: Final = ("encoding", "skip", "header", "last_line", "totals", "fill", "row_names")
 _TRIALS_MAX: Final = 3
@@ -25,10 +25,13 @@ def with_further_options(hint: str | None, next_error: Callable[[Clause], Error 
         return hint
     further: list[Clause] = []
     causes: list[str] = []
+    next_step = ""
     for _ in range(_TRIALS_MAX):
         tried = first._replace(also=(*first.also, *further))
         error = next_error(tried)
         clause = None if error is None else _suggestion(error.hint)
+        if error is not None and clause is None and error.reason == Reason.UNDECIDED_COLUMN:
+            next_step = f"; you would then get this error: {error.message}; {choices_in(error.hint or '')[0]}"
         # Leaving out bad rows must be the user's own decision.
         if error is None or clause is None or clause.option in ("ignore_errors", first.option):
             break
@@ -37,15 +40,16 @@ def with_further_options(hint: str | None, next_error: Callable[[Clause], Error 
         further += [clause, *clause.also]
         causes.append(error.message)
     if not further:
-        return hint
+        return hint + next_step
 
     def completed(part: str | Clause) -> str | Clause:
         is_same = isinstance(part, Clause) and part.option == first.option and part.value in (first.value, None)
         return part._replace(also=(*part.also, *further)) if isinstance(part, Clause) and is_same else part
 
-    return FileHint(*map(completed, hint.parts), "; the further options avoid these errors: " + "; ".join(causes))
+    reasons = "; the further options avoid these errors: " + "; ".join(causes)
+    return FileHint(*map(completed, hint.parts), reasons, next_step)
 
 
 def _suggestion(hint: str | None) -> Clause | None:
     """Return the first WITH clause of a hint that has a value rather than a placeholder."""
-    return next((one for one in clauses_in(hint) if one.keyword == "WITH" and one.value is not None), None)
+    return next((one for one in best_clauses(hint) if one.keyword == "WITH" and one.value is not None), None)

@@ -37,6 +37,12 @@ class Clause(NamedTuple):
         return list(merged.values())
 
     @property
+    def keeps_text(self) -> bool:
+        """Whether this option makes a column plain text, which sorts alphabetically."""
+        values = self.value.values() if isinstance(self.value, dict) else [self.value]
+        return any((self.option, value) in (("types", "text"), ("date_format", "")) for value in values)
+
+    @property
     def value_text(self) -> str:
         if self.keyword != "WITH":
             return str(self.value)
@@ -98,6 +104,22 @@ def join_hints(hints: Iterable[str | None], separator: str = "; ") -> str:
 
 def clauses_in(hint: str | None) -> list[Clause]:
     return [part for part in hint.parts if isinstance(part, Clause)] if isinstance(hint, FileHint) else []
+
+
+def choices_in(hint: str) -> list[str]:
+    """Split a hint at its semicolons, and keep its clauses."""
+    choices: list[list[str | Clause]] = [[]]
+    for part in FileHint(hint).parts:
+        first, *others = part.split("; ") if isinstance(part, str) else [part]
+        choices[-1].append(first)
+        choices += [[other] for other in others]
+    return [FileHint(*parts) for parts in choices]
+
+
+def best_clauses(hint: str | None) -> list[Clause]:
+    """Return the clauses that may be added to another hint. Plain text only qualifies as the first choice."""
+    first, *others = choices_in(hint or "")
+    return clauses_in(first) + [clause for other in others for clause in clauses_in(other) if not clause.keeps_text]
 
 
 def also_with(hint: str, further: Iterable[Clause]) -> str:

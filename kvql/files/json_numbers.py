@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import msgspec
@@ -17,6 +17,7 @@ import msgspec
 from kvql.files.pages import ABSENT
 from kvql.files.readers.json_rows import CheckedPage
 from kvql.files.reading import DataFile
+from kvql.files.types import numbers as number_cells
 from kvql.language.names import sql_path
 from kvql.values.texts import GAP_MARKERS, NULL_MARKERS, shorten
 
@@ -48,6 +49,11 @@ class Mixture:
     """The first numeral or marker, as a message shows it."""
     sorts_as_text: bool = True
     """Whether all numerals have the same number of digits before the point, and there are no markers."""
+    units: dict[str, str] = field(default_factory=dict)
+    """The units of numerals such as ``"5 kg"`` and ``"$12"``, each with an example."""
+    has_separators: bool = False
+    """Whether a number beside a unit is formatted, as in ``"1,200 kg"``."""
+    _with_unit: int = 0
     _digits: int = 0
 
     @property
@@ -66,22 +72,28 @@ class Mixture:
     @property
     def is_sorted_correctly(self) -> bool:
         """Whether the field only has strings, and either they are codes or their order is also the numeric one."""
-        are_codes = self.has_codes or _is_name_of_code(self.path[-1]) is not None
-        return not self.numbers and (are_codes or (self.sorts_as_text and not self.words))
+        has_codes = self.has_codes and 2 * self._with_unit <= self.numerals + self.words
+        are_codes = has_codes or _is_name_of_code(self.path[-1]) is not None
+        return not self.numbers and (are_codes or (self.sorts_as_text and not self.words and len(self.units) < 2))
 
     @property
     def cause(self) -> str:
+        if self.units:
+            what = "have different units" if len(self.units) > 1 else "are numbers with a unit"
+            return f"values such as {' and '.join(list(self.units.values())[:2])} {what}"
         if self.word:
             return f"{self.word} is not a number"
         if self.numbers:
             return f"it has both numbers and strings such as {self.string}"
         return f"its numbers are written as strings, such as {self.string}"
 
-    @property
-    def hint(self) -> str:
+    def hint(self, *, allows_text: bool) -> str:
         name = sql_path(list(self.path))
-        as_numbers = f"to read the values as numbers, with NULL for any others, use TRY_CAST({name} AS numeric)"
-        return f"{as_numbers}; to read them as strings, use {name}::text"
+        operand = f"substring({name}::text FROM '-?[0-9.]+')" if self.units else name
+        as_numbers = f"to read the values as numbers, with NULL for any others, use TRY_CAST({operand} AS numeric)"
+        if len(self.units) > 1 or self.has_separators or (self.units and self.has_codes):
+            as_numbers = "to read the values as numbers, convert each spelling with string functions and a cast"
+        return f"{as_numbers}; to read them as strings, use {name}::text" if allows_text else as_numbers
 
     def add(self, fragments: Sequence[bytes]) -> None:
         """Count some values, which are given as JSON texts."""
@@ -95,11 +107,17 @@ class Mixture:
                 break
 
     def _add_string(self, string: str) -> None:
-        if _is_numeral(string):
+        is_numeral = _is_numeral(string) is not None
+        number, unit = (string, "") if is_numeral else _without_unit(string)
+        if unit:
+            self._with_unit += 1
+            self.units.setdefault(unit, shorten(string))
+            self.has_separators |= not _is_numeral(number) or number not in string
+        if is_numeral or unit:
             self.numerals += 1
-            digits = len(string.partition(".")[0])
+            digits = len(number.partition(".")[0])
             self._digits = self._digits or digits
-            self.sorts_as_text &= digits == self._digits and string.replace(".", "").isdecimal()
+            self.sorts_as_text &= digits == self._digits and number.replace(".", "").isdecimal()
         elif string in MARKERS:
             self.sorts_as_text = False
         else:
@@ -108,6 +126,15 @@ class Mixture:
             self.word = self.word or shorten(string)
             return
         self.string = self.string or shorten(string)
+
+
+def _without_unit(string: str) -> tuple[str, str]:
+    """Return the number and the unit of ``5 kg``, ``$12`` or ``3%``. The unit is empty for any other string."""
+    number, unit = number_cells.without_measure(string)
+    if not unit:
+        number, unit = number_cells.without_unit(string)
+    is_label = unit == "+" or (unit == number_cells.ORDINAL and len(number) == 1)  # such as 60+ and 1st
+    return number, "" if is_label else unit
 
 
 def mixture_of(files: Sequence[DataFile], path: Sequence[str]) -> Mixture:

@@ -124,6 +124,10 @@ def converter(pattern: str) -> Converter | None:
     if found := _FIRST_YEAR(pattern):
         inner = converter(found[1])
         return inner and partial(_in_century, convert=inner, first_year=int(found[2]))
+    if " or " in pattern:
+        by_mark = {re.sub("[A-Za-z%]", "", one)[:1]: converter(one) for one in pattern.split(" or ")}
+        is_valid = all(by_mark.values()) and len(by_mark) > pattern.count(" or ") and set(by_mark) <= set("-/.")
+        return partial(_by_mark, converters=by_mark) if is_valid else None
     if given := _ORDERS.get(re.sub("[ _-]", "", pattern.lower())):
         return lru_cache(maxsize=4096)(partial(_in_any_spelling, order=given))
     form = pattern
@@ -146,6 +150,12 @@ def converter(pattern: str) -> Converter | None:
 
 def _by_order(cell: str, *, order: str) -> str | None:
     return as_iso(cell, order) if _YEAR_LAST(cell) else None
+
+
+def _by_mark(cell: str, *, converters: dict[str, Converter | None]) -> str | None:
+    """Convert a date with the pattern that has the same separator."""
+    convert = converters.get(cell.strip().lstrip("0123456789")[:1])
+    return convert(cell) if convert else None
 
 
 def _in_any_spelling(cell: str, *, order: str) -> str | None:

@@ -10,7 +10,7 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from kvql import errors
-from kvql.files.hints import add_option, with_option
+from kvql.files.hints import add_format, add_option, with_option
 from kvql.files.readers.json_scan import Scanner, is_whole
 from kvql.language.names import KEY, listed, short
 from kvql.values import quote
@@ -97,7 +97,9 @@ def shape_of(scan: Callable[[], Scanner], key_names: Collection[str], *, is_name
     if not mark:
         raise errors.error(errors.SYNTAX, "the file is empty: expected a JSON object or an array of objects")
     if mark != "{":
-        raise scanner.mistake("expected a JSON object or an array of objects")
+        error = scanner.mistake("expected a JSON object or an array of objects")
+        error.hint = "if it is really a CSV file, " + add_format("csv")
+        raise error
     top = _Survey()
     try:
         is_whole_survey = _survey(scanner, top, 1)

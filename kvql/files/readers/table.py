@@ -16,7 +16,7 @@ from kvql.files import formulas
 from kvql.files.hints import Clause, FileHint, add_option, clauses_in, join_hints, with_option
 from kvql.files.options import ALIGNED, TEXT_CELLS, Options, Placement
 from kvql.files.pages import COLUMNS_MAX, HEADER_HINT, Findings, Origin, is_code_fence
-from kvql.files.readers import footnotes, header, table_end, totals
+from kvql.files.readers import footnotes, header, subtotals, table_end, totals
 from kvql.files.readers.blocks import EMPTY_TEXT, Block, Row, block_of, is_blank, length
 from kvql.files.readers.delimited import Delimited
 from kvql.files.readers.dialects import RULER
@@ -240,6 +240,7 @@ class Table:
             self._total_labels = totals.labels_to_skip(self.blocks, self.width)
             sample = block_of([row for row in self._grid.sample if row.line >= self._first_line], self._widths)
             self._skip_total(totals.leading(self._data(sample), self.width, self.blocks), "below")
+            self._skip_subtotals(self._without_totals(self._data(sample)))
         for block in self.blocks(size):
             doubts = [doubt for doubt in doubts if not self._has_noted(doubt, block)]
             if not len(block):
@@ -336,6 +337,8 @@ class Table:
         if self._options.totals is None:
             outer = outer or totals.leading(first, self.width, blocks)
             totals.check(first, last, self.width, outer, blocks, self._findings)
+            if row := subtotals.first_subtotal(first, self.width):
+                raise totals.refusal(totals.looks_like_total(row))
         else:
             self._skip_total(outer, "above")
 
@@ -346,6 +349,12 @@ class Table:
             self._findings.note(
                 f"line {row.line} was skipped because it is the total of the rows {where}: {self._shown(row)}"
             )
+
+    def _skip_subtotals(self, first: Block) -> None:
+        if lines := subtotals.subtotal_lines(first, self.width, self.blocks):
+            self._total_lines += lines
+            shown = listed(list(map(str, lines)))
+            self._findings.note(f"{len(lines):,} rows were skipped because they are subtotals, on lines {shown}")
 
     def _has_noted(self, doubt: _Doubt, block: Block) -> bool:
         text = block.text or ""
@@ -363,8 +372,12 @@ class Table:
 
     def _without_totals(self, block: Block) -> Block:
         rows = range(len(block))
-        found = {line: bisect_left(rows, line, key=lambda at: block.row(at).line) for line in self._total_lines}
-        skipped = [at for line, at in found.items() if at in rows and block.row(at).line == line]
+        if not self._total_lines or not rows:
+            return block
+        own = range(block.row(0).line, block.row(rows[-1]).line + 1)
+        lines = [line for line in self._total_lines if line in own]
+        found = {line: bisect_left(rows, line, key=lambda at: block.row(at).line) for line in lines}
+        skipped = {at for line, at in found.items() if block.row(at).line == line}
         return block.only([at for at in rows if at not in skipped]) if skipped else block
 
     def _data(self, block: Block) -> Block:

@@ -66,7 +66,7 @@ class Total(NamedTuple):
     is_certain: bool
 
 
-def _is_amount(cell: str) -> bool:
+def is_amount(cell: str) -> bool:
     return len(cell) < 50 and re.fullmatch(_AMOUNT, cell) is not None
 
 
@@ -77,7 +77,7 @@ def _is_loose_label(cell: str) -> bool:
 def has_label(cells: Sequence[str]) -> bool:
     """Return whether a row has a number, and a cell such as ``Total`` or ``Total 2025``."""
     is_labelled = any(len(cell) < 80 and (_is_loose_label(cell) or re.fullmatch(_LABEL, cell)) for cell in cells)
-    return is_labelled and any(map(_is_amount, cells))
+    return is_labelled and any(map(is_amount, cells))
 
 
 def _labels_in(block: Block, at: int) -> set[str]:
@@ -109,7 +109,7 @@ def labelled(block: Block, labels: Collection[Label]) -> list[int]:
     for at in {label.column for label in labels}:
         if cells := {cell for cell in _labels_in(block, at) if _label(at, cell) in labels}:
             found.update([row for row, cell in enumerate(block.column(at)) if cell in cells])
-    return [at for at in sorted(found) if any(map(_is_amount, block.row(at).cells))]
+    return [at for at in sorted(found) if any(map(is_amount, block.row(at).cells))]
 
 
 def labels_to_skip(blocks: Callable[[], Iterator[Block]], width: int) -> list[Label]:
@@ -142,7 +142,7 @@ def check(
         if message := _find_total(blocks, width, own, ignored):
             raise refusal(message)
     if outer is not None and outer.is_certain:
-        raise refusal(_looks_like_total(outer.row))
+        raise refusal(looks_like_total(outer.row))
     if outer is not None:
         message = f"line {outer.row.line} looks like a total, but is read as a row: {shorten(outer.row.text)}"
         findings.warn(message, "to skip it, " + add_option("totals", False))
@@ -154,7 +154,7 @@ def check(
         findings.note(message)
 
 
-def _looks_like_total(row: Row) -> str:
+def looks_like_total(row: Row) -> str:
     return f"line {row.line} looks like a total of other rows: {shorten(row.text)}"
 
 
@@ -177,16 +177,16 @@ def _find_total(
     needed = max(1, len(suspects) // 2) if labels[0].word else 1
     agreeing = list(islice(_agreeing(data(), labels, columns), needed))
     if len(agreeing) == needed:
-        return _looks_like_total(agreeing[0])
+        return looks_like_total(agreeing[0])
     sums = _Sums(columns)
     for block in data():
         others = _without(block, labels)
         sums.add({at: others.joined(at) for at in columns}, len(others))
     for row, levels in product(suspects[:_OUTER_ROWS], range(2, _LEVELS_MAX + 1)):
         if sums.rows > 2 * levels and sums.matches(row.cells, levels):
-            return f"{_looks_like_total(row)}; they add up to {levels} times as much, so filter out their subtotals too"
+            return f"{looks_like_total(row)}; they add up to {levels} times as much, so filter out their subtotals too"
     total = _total_of_group(suspects, lambda: (_without(block, labels) for block in data()), width)
-    return total and _looks_like_total(total)
+    return total and looks_like_total(total)
 
 
 def _without(block: Block, labels: Collection[Label]) -> Block:
@@ -205,7 +205,7 @@ def _total_of_group(suspects: Sequence[Row], others: Callable[[], Iterator[Block
     for block in others():
         unseen = [cells and cells.difference(block.column(at)) for at, cells in enumerate(unseen)]
     keys = [at for at in range(width) if not unseen[at]]
-    columns = [at for at in range(width) if unseen[at] and any(map(_is_amount, unseen[at]))][:_COLUMNS_MAX]
+    columns = [at for at in range(width) if unseen[at] and any(map(is_amount, unseen[at]))][:_COLUMNS_MAX]
     sample = suspects[:: len(suspects) // _FEW_ROWS or 1]
     groups = {tuple([row.cells[at] for at in keys]): (row, _Sums(columns)) for row in sample}
     for block in others() if keys and columns else ():
@@ -228,7 +228,7 @@ def refusal(message: str) -> errors.Error:
 
 def _amounts(cells: Sequence[str]) -> list[int]:
     """Return the columns in which a total has its sums. A number before the label is more likely an ID."""
-    columns = [at for at, cell in enumerate(cells) if _is_amount(cell)]
+    columns = [at for at, cell in enumerate(cells) if is_amount(cell)]
     label = next((at for at, cell in enumerate(cells) if len(cell) < 80 and re.fullmatch(_LABEL, cell)), 0)
     return [at for at in columns if at > label] or columns
 
@@ -264,7 +264,7 @@ def leading(first: Block, width: int, blocks: Callable[[], Iterator[Block]]) -> 
     """Return the first row with numbers if it has the sums of the rows below. Further header rows may precede it."""
     for at in range(min(len(first), 3)):
         cells = _cells(first, at, width)
-        if any(map(_is_amount, cells)):
+        if any(map(is_amount, cells)):
             nearby = first.only(range(at + 1, min(len(first), _OUTER_ROWS)))
             is_certain = _judge(cells, nearby, blocks, range(at + 1, sys.maxsize))
             return None if is_certain is None else Total(first.row(at), is_certain)
@@ -290,7 +290,7 @@ def _judge(cells: Sequence[str], nearby: Block, blocks: Callable[[], Iterator[Bl
     Any other row must exceed some ``nearby`` rows together, so that an ordinary file isn't read again.
     """
     filled = [at for at, cell in enumerate(cells) if not (is_blank(cell) or _is_loose_label(cell))]
-    is_bare = 0 not in filled and all(_is_amount(cells[at]) for at in filled)
+    is_bare = 0 not in filled and all(is_amount(cells[at]) for at in filled)
     columns = _amounts(cells)[:_COLUMNS_MAX]
     is_labelled = has_label(cells)
     may_be_total = (
@@ -428,4 +428,6 @@ class _Sums:
                 tolerance = _TOLERANCE if is_large else 1e-12
                 if float(total) and math.isclose(found, times * float(total), rel_tol=tolerance, abs_tol=rounding):
                     matches.add(at)
-        return len(matches)
+        # Two ordinary rows often share a number, such as the year. The total of one row repeats all of them.
+        differing = {at for at, _ in self._sums if not re.fullmatch(r"\W*0[0.,]*\W*", cells[at])} - matches
+        return 0 if self.rows == 1 and differing else len(matches)

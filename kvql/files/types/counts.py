@@ -39,6 +39,8 @@ _is_abbreviated: Final = re.compile(r"(?:[$€£][0-9]+(?:\.[0-9]+)?|[0-9]+\.[0-
 _has_four_digits: Final = re.compile("[0-9]{4}").search
 _BY_DIGITS: Final = re.compile(r"\s*[\[{]|.*[0-9][eE][-+]?[0-9]{3}").match
 """Matches the shapes of JSON and long exponents, whose cells can be of several sorts."""
+_LABEL_SUFFIXES: Final = (numbers.ORDINAL, "g")
+"""After a single digit, these suffixes usually make a label, such as ``1st`` or ``4g``."""
 _SURELY_TEXT: Final = 200
 """A column is not looked at any more if it has so many texts, and they are most of its cells."""
 _EXAMPLE_ROWS: Final = 100
@@ -104,7 +106,8 @@ class Counts:
     """The number of cells that are text, and look like ``2/12/2013``."""
     measures: Counter[str] = field(default_factory=Counter)
     """The numbers of cells such as ``5 kg``, by their unit. The unit is empty for cells such as ``1.2M``."""
-    has_long_ordinals: bool = False
+    has_long_labels: bool = False
+    """Whether a cell with one of the ``_LABEL_SUFFIXES`` has several digits."""
     measured: set[Spelling | None] = field(default_factory=set)
     """The spellings of the numbers in these cells."""
     has_single_digits: bool = False
@@ -139,9 +142,9 @@ class Counts:
     @property
     def suffixed(self) -> int:
         """The number of cells whose suffix keeps them from sorting as numbers. ``1st`` to ``9th`` sort correctly."""
-        ordinals = 0 if self.has_long_ordinals else self.measures[numbers.ORDINAL]
+        labels = 0 if self.has_long_labels else sum([self.measures[suffix] for suffix in _LABEL_SUFFIXES])
         open_ranges = self.measures["+"] if self.has_ranges else 0  # beside 5-14, 60+ is the name of a group too
-        return self.measures.total() - ordinals - open_ranges
+        return self.measures.total() - labels - open_ranges
 
     def count(self, sorts: Iterable[Hashable]) -> int:
         return sum([self.of[sort] for sort in sorts if sort in self.of])
@@ -202,7 +205,7 @@ class Counts:
             if unit:
                 self.measures[unit] += count
                 self.measured.add(numbers.spelling(number))
-                self.has_long_ordinals |= unit == numbers.ORDINAL and len(number) > 1
+                self.has_long_labels |= unit in _LABEL_SUFFIXES and len(number) > 1
 
     def _find_odd_cells(self, block: Block, at: int, shapes: Iterable[str]) -> None:
         texts = [shape for shape in shapes if self._sort(shape)[0] in (TEXT, PLACEHOLDER)]

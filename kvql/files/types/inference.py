@@ -21,7 +21,7 @@ from kvql.files.types.numbers import Spelling
 from kvql.files.types.separators import Separators, number_sorts
 from kvql.files.types.times import Times, TimeSurvey
 from kvql.files.undecided import ODD_CELLS_MAX, Undecided, refusal
-from kvql.language.names import counted, short
+from kvql.language.names import counted, short, sql_path
 from kvql.result import Notice, WarningNotice
 from kvql.values import Type, date_texts
 from kvql.values.date_texts import SERIALS, TIMESTAMP
@@ -153,7 +153,7 @@ class ColumnInference:
         is_for_query = self._options.is_for_query
         if times.cause:
             hint = times.hint
-            if self._times.others:
+            if _can_list(list(self._times.others)):
                 hint = also_with(hint, clauses_in(self.null_option(list(self._times.others))))
             self._findings.undecided[self._name] = Undecided(self._name, times.cause, hint, is_spelling=True)
         elif self._times.others or self._times.has_stray_clocks:
@@ -161,11 +161,17 @@ class ColumnInference:
             cause = f"{odd[0]} is not a date or time" if odd else "some cells are dates, and others are times of day"
             hint = self._hint_for_odd_cells(list(self._times.others))
             are_partial = bool(odd) and all(_is_partial_date(cell) for cell in self._times.others)
-            if are_partial and times.are_dates and times.convert is None:  # as text, all of them still sort by time
+            sorts_as_text = are_partial and times.are_dates and times.convert is None
+            if sorts_as_text:
                 hint = "to keep such partial dates, " + add_option("types", "text", self._name)
                 if len(odd) <= ODD_CELLS_MAX:
                     hint += "; to read them as NULL, " + self.null_option(list(self._times.others))
-            return self._undecided(Undecided(self._name, cause, hint, may_store=not times.are_dates))
+            column = Undecided(self._name, cause, hint, may_store=not times.are_dates, sorts_as_text=sorts_as_text)
+            form = times.as_written(self._name, is_for_query=True).form
+            if form and times.are_dates and is_for_query and not _can_list(list(self._times.others)):
+                self._findings.times[self._name] = form  # this tells a cast how the dates are written
+                column = column._replace(value_hint=self._cast_hint(form.kind))
+            return self._undecided(column)
         converts = times.are_dates and not is_export
         if self._seen.rules.options.date_format != AUTOMATIC and (is_for_query or not converts):
             if converts and times.convert is not None:
@@ -270,13 +276,24 @@ class ColumnInference:
             if 2 * self._seen.count(own) >= total > 0 and sorts - own:
                 cause = self._odd_cells(sorts - own, what)
                 if good == CONVERTED:
-                    hint = self._hint_for_odd_cells(list(self._seen.odd_cells))
-                    return self._undecided(Undecided(self._name, cause, hint))
+                    return self._of_partly_converted(cause)
                 kind = "integer" if good is Spelling.WHOLE and not self._seen.identifiers else None
                 advice = kind and "if it is a number, " + add_option("types", kind, self._name)
                 self._note("code", f"{self._subject} is read as text: {cause}", advice)
                 break
         return Reading(Type.TEXT)
+
+    def _of_partly_converted(self, cause: str) -> Reading:
+        """Leave a column undecided because ``date_format`` doesn't fit all its cells. Convert the others for a cast."""
+        cells = list(self._seen.odd_cells)
+        form = date_texts.form_of(self._seen.rules.options.date_format or "", self._seen.example({CONVERTED}).cell)
+        value_hint = "" if _can_list(cells) else self._cast_hint(form.kind)
+        reading = self._undecided(Undecided(self._name, cause, self._hint_for_odd_cells(cells), value_hint=value_hint))
+        return reading._replace(date=self._seen.rules.convert) if value_hint else reading
+
+    def _cast_hint(self, kind: str) -> str:
+        name = "timestamptz" if kind == TIMESTAMP else kind
+        return f"to treat such cells as NULL, use TRY_CAST({sql_path([self._name])} AS {name})"
 
     def _is_partly_padded(self, sorts: set[Hashable]) -> bool:
         """Return whether a column has both ``01`` and ``1``. Codes would all have the same length."""
@@ -323,7 +340,15 @@ class ColumnInference:
                 numbers.as_json(numbers.without_unit(one)[0], mark or ".") for one in self._seen.odd_cells
             ):
                 hint = "to read such cells as numbers, " + add_option("types", "decimal", self._name) + "; " + hint
-            return Undecided(self._name, cause, hint, is_spelling=bool(unclear_mark))
+            column = Undecided(self._name, cause, hint, is_spelling=bool(unclear_mark))
+            if unclear_mark or not clauses_in(hint)[0].keeps_text:
+                return column
+            if self._seen.spellings <= {Spelling.WHOLE, Spelling.POWER} and not any(self._seen.units):
+                return column._replace(value_hint=self._cast_hint("numeric"))
+            # A cast would turn numbers such as 1,200.50 and $5 into NULL as well.
+            as_numbers = clauses_in(add_option("types", "decimal", self._name))
+            skip = also_with(add_option("ignore_errors", True), as_numbers)
+            return column._replace(value_hint="to skip the rows with such cells, " + skip)
         cause = unclear_mark or f"{self._seen.example(sorts - numeric)} may be a list or a number"
         if not unclear_mark and sorts & numeric - {Spelling.WHOLE}:
             cause = self._odd_cells(sorts - numeric, "a number like the others")
@@ -335,8 +360,8 @@ class ColumnInference:
         return f"{example} is not {what}" if count == 1 else f"{count:,} cells such as {example} are not {what}"
 
     def _hint_for_odd_cells(self, cells: list[str]) -> str:
-        if not 0 < len(cells) <= ODD_CELLS_MAX or max(map(len, cells)) > _MARKER_LENGTH_MAX:
-            return self._text_hint() + "; TRY_CAST then gives NULL for the cells that it can't convert"
+        if not _can_list(cells):
+            return self._text_hint()
         start = "if it means NULL, " if len(cells) == 1 else "if they mean NULL, "
         return start + self.null_option(cells) + "; " + self._text_hint()
 
@@ -360,6 +385,11 @@ class ColumnInference:
     def _note(self, topic: str, message: str, hint: str | None) -> None:
         severity = WarningNotice if topic in _DOUBTFUL else Notice
         self.notes.append(ColumnNotice((self._name,), severity(message, hint), _OF_TOPIC[topic]))
+
+
+def _can_list(cells: list[str]) -> bool:
+    """Return whether a hint can list these cells as markers of NULL."""
+    return 0 < len(cells) <= ODD_CELLS_MAX and max(map(len, cells)) <= _MARKER_LENGTH_MAX
 
 
 def _mixed_units(seen: Counts) -> str:

@@ -86,9 +86,9 @@ ORDINAL: Final = "th"
 FOOTNOTE: Final = "*"
 """The unit of ``12*``, ``12[a]`` and ``12 (3)``."""
 _WITH_MEASURE: Final = re.compile(
-    rf"(-?[0-9][0-9.,]*)[{SPACES}]?(°[CF]?|[kmµ]g|[kcm]m|[mc][lL]|lbs?|oz|ft|mi|mph|km/h|kWh?|kcal|[kKMGT]B|[kMG]Hz|ms|mins?"
+    rf"(-?[0-9][0-9.,]*)[{SPACES}]?(°[CF]?|[kmµ]?g|[kcm]m|[mc][lL]|lbs?|oz|ft|mi|mph|km/h|kWh?|kcal|[kKMGT]B|[kMG]Hz|ms|mins?"
     r"|\+|(?P<ordinal>(?<=[0-9])(?:st|nd|rd|th))|(?P<footnote>[*†‡]+|\[\w{1,3}\]|\(\?\)|(?:\(\w{1,2}\))+)"
-    rf"|(?<=[{SPACES}])(?:[gmlLtshW]|in|ha|sq ?ft|m[²2]|(?:second|minute|hour|day|week|month|year|mile)s?))"
+    rf"|(?<=[{SPACES}])(?:[mlLtshW]|in|ha|sq ?ft|m[²2]|(?:second|minute|hour|day|week|month|year|mile)s?))"
 ).fullmatch
 _AS_MINUS: Final = str.maketrans("(–", "--", "+")
 _ODD_LINE: Final = r"(?m)^(?!-?(?:[1-9][0-9]*+|0)(?:\.[0-9]++|(?!))?+$).+"

@@ -175,6 +175,8 @@ class TimeSurvey:
         self._may_be_versions = True
         self._orders = [DAY_FIRST, MONTH_FIRST]
         """The orders that fit all dates which end with the year."""
+        self._orders_by_mark: dict[str, set[str]] = {}
+        """The same for each separator, since a column may have both ``12/31/2026`` and ``31.12.2026``."""
         self._hours: set[int] = set()
         """The numbers of digits that the hours have."""
         self._gaps: set[str] = set()
@@ -257,9 +259,9 @@ class TimeSurvey:
                 self._sorts[_OTHER] = len(block)
 
     def _may_change_order(self, lines: str) -> bool:
-        if not self._sorts[_YEAR_LAST] or not self._orders:
+        if not self._sorts[_YEAR_LAST]:
             return False
-        return len(self._orders) > 1 or _CONTRADICTS[self._orders[0]]("\n" + lines) is not None
+        return len(self._orders) != 1 or _CONTRADICTS[self._orders[0]]("\n" + lines) is not None
 
     def _depends_on_digits(self, shape: str) -> bool:
         parts = date_texts.parts_of(shape.strip()) or {}
@@ -298,6 +300,8 @@ class TimeSurvey:
         if "first" in parts:
             months = {DAY_FIRST: int(parts["second"]), MONTH_FIRST: int(parts["first"])}
             self._orders = [order for order in self._orders if months[order] <= 12]
+            own = self._orders_by_mark.get(parts["mark"], months)
+            self._orders_by_mark[parts["mark"]] = {order for order in own if months[order] <= 12}
         if "hour" in parts:
             self._hours.add(len(parts["hour"]))
             self._has_seconds |= "seconds" in parts
@@ -411,12 +415,21 @@ class TimeSurvey:
         if self._orders:
             choices = [with_option("date_format", form, scope, has_verb=form == forms[0]) for form in forms]
             hint = "to convert them, " + join_hints(choices, " or ")
+        elif len(spellings) == 1 and (patterns := self._pattern_for_each_mark()):
+            hint = "to convert them, " + add_option("date_format", patterns, scope)
         else:
             hint = "use the same day and month order for every date in the column"
             hint += "; to treat them as strings, " + add_option("date_format", "", scope)
         start = f"column {short(name)} has dates such as {shorten(example)}"
         notice = f"{start}; they are kept as text and do not sort chronologically, because {cause}"
         return Times(notice=notice, hint=hint, is_doubtful=True, cause=f"in dates such as {shorten(example)}, {cause}")
+
+    def _pattern_for_each_mark(self) -> str:
+        """Return a value such as ``MM/DD/YYYY or DD.MM.YYYY`` if each separator has its own order, or else ``""``."""
+        if self._has_short_years or any(len(orders) != 1 for orders in self._orders_by_mark.values()):
+            return ""
+        patterns = {DAY_FIRST: "DD/MM/YYYY", MONTH_FIRST: "MM/DD/YYYY"}
+        return " or ".join([patterns[order].replace("/", mark) for mark, (order,) in self._orders_by_mark.items()])
 
     def _of_clocks(self, name: str) -> Times:
         seconds = ":SS" if self._has_seconds else ""

@@ -1,0 +1,130 @@
+"""The first choice in a hint gives the right answer, and rows only count as totals if their figures say so."""
+
+import json
+import random
+import re
+from decimal import Decimal
+
+import pytest
+
+import kvql
+from tests.kvql.files.test_layouts import answer, answer_after_hint
+
+pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
+
+CAST = r"TRY_CAST\(.*? AS \w+\)"
+SOURCE = r"'a.csv' WITH \([^…]*?\)"
+DATES = [f"{day}/{month}/2016" for month in (3, 11) for day in range(1, 29)]
+REMARKS = [f"see note {letter}{letter}{n}" for letter in "abc" for n in range(10)]
+
+
+def column(cells):
+    return "name,x\n" + "".join(f'é,"{cell}"\n' for cell in cells)
+
+
+def hint_for(load, content, query):
+    with pytest.raises(kvql.Error) as caught:
+        answer(load, content, query)
+    return caught.value.hint
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "latin-1"])
+@pytest.mark.parametrize("option", ["", ", date_format = 'DD/MM/YYYY'"])
+def test_dates_among_many_other_cells_need_a_cast(load, encoding, option):
+    content = column(DATES + REMARKS).encode(encoding)
+    hint = hint_for(load, content, f"SELECT max(x) FROM 'a.csv' WITH (header = true{option})")
+    assert "text" not in hint.partition("TRY_CAST")[0]
+    query = f"SELECT max({re.search(CAST, hint)[0]})::text FROM 'a.csv' WITH (encoding = '{encoding}'{option})"
+    assert answer(load, content, query) == ("2016-11-28",)
+
+
+@pytest.mark.parametrize(
+    ("cells", "query"),
+    [
+        ([*DATES, "soon"], "FROM 'a.csv' WHERE x > '2016-06-01'"),
+        (["13/1/2016", "1/13/2016"], "FROM 'a.csv' WHERE x > '2016-06-01'"),
+        (["9", "120", "closed"], "SELECT sum(x) FROM 'a.csv'"),
+        (["9", "120", "closed"], "SELECT x * 2 FROM 'a.csv'"),
+        (["$9", "€120"], "FROM 'a.csv' WHERE x > 20"),
+    ],
+)
+def test_text_is_not_offered_if_it_would_be_refused_again(load, cells, query):
+    assert not re.search('"text"|""', hint_for(load, column(cells), query))
+
+
+def test_numbers_among_many_other_cells_stay_numbers(load):
+    content = column([*range(100), *REMARKS])
+    cast = re.search(CAST, hint_for(load, content, "SELECT max(x) FROM 'a.csv'"))[0]
+    assert answer(load, content, f"SELECT max({cast}) FROM 'a.csv'") == (99,)
+    content = column([*range(100), "1,200.50", *REMARKS])
+    source = re.search(SOURCE, hint_for(load, content, "SELECT max(x) FROM 'a.csv'"))[0]
+    assert answer(load, content, f"SELECT max(x) FROM {source}") == (Decimal("1200.50"),)
+
+
+def test_each_separator_can_have_its_own_order_of_day_and_month(load):
+    content = column(["1/31/2008", "2/9/2008", "01.03.2008", "13.01.2008"])
+    source = re.search(SOURCE, hint_for(load, content, "SELECT max(x) FROM 'a.csv'"))[0]
+    assert answer(load, content, f"SELECT min(x), max(x) FROM {source}") == ("2008-01-13", "2008-03-01")
+
+
+def test_grams_among_plain_numbers_keep_their_values(load):
+    assert answer_after_hint(load, "name,n\na,40\nb,33g\nc,7g\nd,20\n") == (4, 100)
+    assert answer(load, column(["3g", "4g", "5g"]), "SELECT max(x) FROM 'a.csv'") == ("5g",)
+
+
+@pytest.mark.parametrize("spelling", ["{} kg", "${}", "{}%"])
+@pytest.mark.parametrize("use", ["max(x) FROM 'a.json'", "sum(x) FROM 'a.json'", "1 FROM 'a.json' WHERE x > 100"])
+def test_json_numbers_with_a_unit_need_a_cast(load, spelling, use):
+    (load.folder / "a.json").write_text(json.dumps([{"x": spelling.format(n)} for n in (95.5, 460, 6.9)]))
+    with pytest.raises(kvql.Error, match="numbers with a unit") as caught:
+        load.con.execute(f"SELECT {use}")
+    cast = re.search(CAST, caught.value.hint)[0]
+    assert load.con.execute(f"SELECT max({cast}) FROM 'a.json'").fetchall() == [(460,)]
+
+
+@pytest.mark.parametrize("labels", [["1st", "2nd", "3rd", "Crew"], ["12", "12g", "16a", "3"], ["10%", "25%"]])
+def test_json_labels_still_sort_as_strings(load, labels):
+    (load.folder / "a.json").write_text(json.dumps([{"x": label} for label in labels]))
+    assert load.con.execute("SELECT max(x) FROM 'a.json'").fetchall() == [(labels[-1],)]
+
+
+def test_a_csv_file_called_json_gets_a_hint(load):
+    (load.folder / "a.json").write_text("name,n\na,1\n")
+    with pytest.raises(kvql.Error) as caught:
+        load.con.execute("FROM 'a.json'")
+    assert load.con.execute("FROM " + caught.value.hint.partition("write ")[2]).fetchall() == [("a", 1)]
+
+
+def test_a_category_called_total_may_share_its_year_with_another_row(load):
+    rows = "".join(f"under18,{year},{year - 900}\ntotal,{year},{3 * year}\n" for year in (2010, 2011))
+    assert answer(load, f"ages,year,n\n{rows}under18,2012,NaN\ntotal,2012,NaN\n") == (6, 14284)
+
+
+def districts(sizes, *, has_grand_total):
+    """Return rows with a subtotal after each group, and the count and the sum of the real rows."""
+    rng = random.Random(1)
+    groups = [[[rng.randrange(300, 5000) for _ in range(3)] for _ in range(size)] for size in sizes]
+    data = [row for group in groups for row in group]
+    rows = [row for group in groups for row in (*group, map(sum, zip(*group, strict=True)))]
+    rows += [map(sum, zip(*data, strict=True))] * has_grand_total
+    lines = [f"Place {chr(97 + at % 26)},{','.join(map(str, row))}\n" for at, row in enumerate(rows)]
+    return lines, (len(data), sum(row[0] for row in data))
+
+
+@pytest.mark.parametrize("step", [1, -1])
+@pytest.mark.parametrize(("sizes", "has_grand_total"), [([4, 2, 5], False), ([4, 1, 5], True), ([9] * 90, True)])
+def test_subtotals_without_a_label_need_the_option(load, sizes, has_grand_total, step):
+    lines, expected = districts(sizes, has_grand_total=has_grand_total)
+    assert answer_after_hint(load, "name,n,m,k\n" + "".join(lines[::step])) == expected
+
+
+def test_a_repeated_row_is_not_a_subtotal(load):
+    lines, (count, total) = districts([4, 5], has_grand_total=False)
+    content = "name,n,m,k\n" + "".join(lines) + "Au,511,622,733\nUlm,511,622,733\n"
+    assert answer_after_hint(load, content) == (count + 2, total + 1022)
+
+
+def test_round_and_proportional_figures_are_not_subtotals(load):
+    amounts = [100, 200, 300, 150, 250, 400, 1237, 2311, 3548, 700] * 3
+    rows = "".join(f"a,{n},{2 * n}\n" for n in amounts)
+    assert answer(load, f"name,n,m\n{rows}") == (30, sum(amounts))
