@@ -120,6 +120,7 @@ class _Columns:
 
     def __init__(self, block: Block, end: int) -> None:
         rows = [block.row(at).cells for at in range(max(0, end - _ROWS_MAX), end)]
+        self._rows = rows
         self.with_figures: list[int] = []
         self._with_labels: list[int] = []
         """The other columns, if they have no empty cells."""
@@ -160,5 +161,8 @@ class _Columns:
         cell = row.cells[0]
         if not self.with_figures or self.has_figures(row) or _is_missing(cell):
             return False
+        repeats_values = any(cells[1:] == row.cells[1:] for cells in self._rows)
+        if repeats_values and len(_filled(row)) > 1:
+            return False  # a note wouldn't have the same other cells as a row of the table
         is_labelled = _is_note_label(cell) is not None and self.has_words(row)
         return is_labelled or _has_mark(cell) is not None or (0 in self.with_figures and self._is_new(cell))
