@@ -1,4 +1,7 @@
-"""The numbers of pairs that a write has changed in each table."""
+"""The numbers of pairs that a write has changed in each table.
+
+A row whose primary key changes counts as updated, and every pair that UPSERT writes counts as upserted.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 A filter also looks into arrays, and the translator cannot know which fields are arrays. ``@>`` and JSON paths look into
 them in the same way. With ``=`` and ``<>``, ``{tags: {$ne: "admin"}}`` would match the admins.
+
+Unlike in MongoDB, a translated numeric range doesn't search inside a top-level array.
 """
 
 from __future__ import annotations

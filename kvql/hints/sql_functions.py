@@ -1,4 +1,8 @@
-"""Translate the calls of functions that SQLite, MySQL, PartiQL and SQL++ have."""
+"""Translate the calls of functions that SQLite, MySQL, PartiQL and SQL++ have.
+
+MySQL's ``json_contains(tags, '"dev"')`` gets no hint. It is valid KVQL, but searches for a string with the quotes in
+it.
+"""
 
 from __future__ import annotations
 

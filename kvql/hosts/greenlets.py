@@ -2,6 +2,9 @@
 
 The patch can come after KVQL was imported, as with ``gunicorn --preload``. So look up ``threading.get_ident``,
 ``queue.SimpleQueue`` and ``time.sleep`` in their modules when you need them.
+
+``gevent.Timeout`` and ``kill()`` cancel a statement on a server. Inside a transaction, they only take effect once the
+server has responded.
 """
 
 from __future__ import annotations

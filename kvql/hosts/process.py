@@ -3,6 +3,9 @@
 This is the only module with fork hooks. A program that forks in C, as uWSGI does, does not run Python's hooks. So each
 way into KVQL calls ``notice`` before it uses a lock, a connection or a replica. That includes ``close``, finalizers and
 functions for ``atexit``. Whichever comes first, the hook or ``notice``, calls the functions of ``in_child``.
+
+Until a child of such a program first uses KVQL, it runs no callbacks, and the store stays locked if the parent is
+killed during a write.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Ask uWSGI about its processes. Its module ``uwsgi`` exists only in them."""
+"""Ask uWSGI about its processes. Its module ``uwsgi`` exists only in them.
+
+A forked child normally loses its connections to ``:memory:``. Under uWSGI, each worker keeps its own copy instead.
+"""
 
 from __future__ import annotations
 

@@ -9,6 +9,9 @@ With ``type=``, the values are instances of a class. ``typed`` converts them, us
 read against the description of the class in ``layouts``.
 
 The package ``queues`` implements ``store.queue``.
+
+A pydantic model can only store bytes that are valid UTF-8, unless it sets ``ser_json_bytes`` and ``val_json_bytes`` to
+``"base64"``.
 """
 
 from typing import TYPE_CHECKING

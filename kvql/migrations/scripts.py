@@ -1,4 +1,8 @@
-"""Find the numbered scripts of a folder, and check them before any of them runs."""
+"""Find the numbered scripts of a folder, and check them before any of them runs.
+
+Nothing runs if the folder has a script that would be skipped, such as one without a number. Subfolders and names like
+``001_users.down.sql`` are ignored. A pending script with a lower number than an applied one runs with a notice.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Take back the script that a store has had last. Its changes and its record are one commit, which RESTORE undoes."""
+"""Take back the script that a store has had last. Its changes and its record are one commit, which RESTORE undoes.
+
+A script that was only recorded, by ``--baseline`` or by a copy, can't be undone, because that commit lacks its changes.
+"""
 
 from __future__ import annotations
 

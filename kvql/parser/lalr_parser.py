@@ -7,6 +7,8 @@ such a series of levels, so that they are skipped the next time.
 
 This module does not describe syntax errors. It raises :class:`Refused`. Then ``trace`` parses the text again, to find
 out which words the grammar would have accepted.
+
+Lark computes the tables, but its own parser is slower, and accepts fewer of the names that are also keywords.
 """
 
 from __future__ import annotations

@@ -3,6 +3,11 @@
 The header has a signature, and digests of the target, the login and the pairs. The body is MessagePack. The
 modification time is when the server last confirmed the pairs, so an idle replica only has to touch the file. Several
 processes can share one file, because each of them checks the header before it does so.
+
+The file doesn't contain the password. It is ignored if it is damaged, if it was saved for another target or user, or if
+another user of the operating system can write to it. A refused login or a missing namespace deletes the file, unless it
+was saved with a different password. Opening a replica fails if the path can't be written (58P01), but a full disk or a
+later failure only causes a ``ReplicaWarning``.
 """
 
 from __future__ import annotations

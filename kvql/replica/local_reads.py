@@ -2,6 +2,9 @@
 
 A read of one key takes no lock. It counts if ``_calm_s`` is in the future, and stays the same during the look-up. So
 whatever a reader must learn of (an error, a warning, a restore) moves ``_calm_s`` *before* the pairs change.
+
+An unpickled store loads its copy on the first read. A namespace that can't be replicated is read from the server, and
+``on_change`` reports nothing for it.
 """
 
 from __future__ import annotations

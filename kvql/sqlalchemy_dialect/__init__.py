@@ -3,6 +3,13 @@
 Start with the dialect class in this module. ``statements`` compiles SQLAlchemy's statements to KVQL, and ``fallbacks``
 executes those whose text can't be decided at compile time. ``column_types`` maps the types in both directions,
 ``reflecting`` reads table definitions from ``pg_catalog``, and ``migrations`` supports Alembic.
+
+Some behaviour is specific to KVQL:
+
+- ``with_for_update()`` accepts ``nowait`` and ``skip_locked``. In embedded mode, a lock covers the whole store, so
+  ``skip_locked`` waits too.
+- ``as_integer()`` rounds a fraction. A query uses an index on such a converted field if the model declares the index.
+- To send a real interval with ``text()``, pass it to ``execute()`` rather than ``bindparams()``.
 """
 
 # mypy: allow-untyped-calls

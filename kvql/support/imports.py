@@ -7,6 +7,11 @@ A child that is forked during an import in another thread would inherit half a m
 thread of the parent can release. So a fork waits for the imports of KVQL.
 
 Imports create many objects and almost no garbage, so ``deferring_gc`` postpones garbage collection until they are done.
+
+Under ``ulimit -v``, opening a store sets ``OPENBLAS_NUM_THREADS=1`` unless the application has set that variable.
+
+The executor lists its lazy modules in ``executor.on_demand``. Modules that load at startup use the cheaper
+``NamedTuple`` and ``lazy_pattern`` from ``kvql.support``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The gRPC channel of a connection. A broken one is replaced, because gRPC would wait before it reconnects."""
+"""The gRPC channel of a connection. A broken one is replaced, because gRPC would wait before it reconnects.
+
+With a single address, a connection tolerates a delay of three quarters of the server's ``client_timeout_s``, up to 40
+seconds. If the client's process is suspended for longer, the server ends its session. Over long distances, throughput
+is limited to about 4 MB per round trip for downloads, and 1.4 MB for uploads.
+"""
 
 from __future__ import annotations
 

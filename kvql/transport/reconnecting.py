@@ -6,6 +6,10 @@ I/O and reads no clock. ``channel`` chooses the next address, and ``repeats`` de
 If all servers of a store are active, each connection picks one at random as its *home*. While the home is down, the
 connection uses another server, and ``next_move`` decides when it returns. So a rolling restart leaves the clients
 spread as they were before.
+
+The wait starts at the first failed attempt to reconnect. Detecting a hung server takes time too, so a client may need
+two minutes to give up. All the connections of a pool, store or cache give up together, and a pool only waits if it has
+connected before. A statement that uses WAIT keeps its original deadline.
 """
 
 from __future__ import annotations

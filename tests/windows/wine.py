@@ -1,4 +1,15 @@
-"""Run a Python for Windows under Wine. ``.ci/install-windows`` installs it, and KVQL_WINDOWS_PYTHON names it."""
+"""Run a Python for Windows under Wine. ``.ci/install-windows`` installs it, and KVQL_WINDOWS_PYTHON names it.
+
+Install Debian's ``wine`` and micromamba, and run ``make test`` once. Then run these commands, the last of which runs
+all the golden scripts that need no server::
+
+    .ci/install-windows build/windows
+    export KVQL_WINDOWS_PYTHON="$PWD/build/windows/python"
+    .venv/bin/python -m pytest tests/windows
+    true | "$KVQL_WINDOWS_PYTHON" -m tests.windows.golden 2>&1 | cat
+
+Under Wine, all three standard streams must be pipes. On Windows itself, run ``python -m tests.windows.golden``.
+"""
 
 from __future__ import annotations
 

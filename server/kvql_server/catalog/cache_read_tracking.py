@@ -2,6 +2,9 @@
 
 ``executor.limits.eviction`` explains the policy. The tracking is only in the memory of one process, so a read never
 causes a write. Keys are kept as hashes, because a collision merely lets a pair stay longer.
+
+Each process that shares a folder therefore only knows about its own reads, and reads from a replica or a gateway don't
+count. If the cache's limit is lowered, the next write evicts the excess.
 """
 
 from __future__ import annotations

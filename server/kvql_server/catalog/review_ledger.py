@@ -10,6 +10,23 @@ Each such user has a *ledger* in the system namespace. After three commits, of w
 A commit writes its own entry, so the count survives a crash, and the entry's revision and time are those of the commit.
 Only the user's commits write ``charged``, and only ACCEPT CHANGES writes ``accepted``. A review therefore never
 conflicts with a user who is still working. The ledger doesn't depend on the history, which can expire.
+
+These changes are counted in less obvious ways:
+
+- Dropping or renaming a column, or adding one with a default, counts every row. Adding an empty column counts none, and
+  changing a column's type counts the rows whose stored value changes.
+- TRUNCATE, DROP, RESTORE NAMESPACE and FLUSHDB count every row, pair and member of the namespace.
+- Making a collection expire sooner counts all its members. A Redis hash up to ``max_hash_bytes`` counts as one pair.
+- Rows that cascades change count even in tables that the user can't read.
+- ``max_changed_rows`` covers the whole of ``COPY … FROM stdin`` and ``kvql copy --replace``. It applies separately to
+  each batch of a plain ``kvql copy``, and to each autocommitted statement of a script or ``executemany()``.
+
+A user's commits are charged one after another. In MongoDB, a large commit can instead fail (40001) if the user's other
+sessions keep writing. Commits whose history is lost count towards the budget until they are accepted.
+
+The room that unreviewed history may half fill is limited by the history budget or ``history_bytes``, by ``max_bytes``
+and by the free disk space. Other users' commits, temporary tables and values with a TTL take up room too. In MongoDB,
+only the retention period limits the history.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 At each start, the server creates those users of ``users.json`` that the store has never had. So users that were dropped
 are not created again. The server also replaces plain passwords in the file by Argon2id hashes. All other changes of
 users are statements.
+
+A server erases old passwords, old signing keys and expired stored results from disk at the next checkpoint. Above 1
+GiB, this takes an extra five minutes per GiB. In embedded mode, they are only erased along with other values.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Define ``Call``, the context that every statement is given: the request, the user and the store's services."""
+"""Define ``Call``, the context that every statement is given: the request, the user and the store's services.
+
+A statement can run another one, as CREATE TABLE … AS runs an INSERT. Use ``call.nested(request)`` for such a statement,
+and ``call.part(request)`` for a clause that is planned separately, such as the SELECT of an INSERT. Both share the
+outer call's user, transaction and deadline. Only ``part`` keeps the outer statement's subqueries and dialect.
+"""
 
 from __future__ import annotations
 

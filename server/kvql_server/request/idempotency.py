@@ -16,6 +16,10 @@ The stored value is an array in MessagePack format: [sequence, hash, next, pairs
 ``WHOLE`` if the request is complete, and ``NEVER`` if it must not be committed any more. If only some statements of the
 request are done, ``next`` is the index of the next one. ``pairs`` and ``statements`` count what was done. ``reply`` has
 the rest of the result as a ``pb.Response``, if there is any. It has only zero bytes if PURGE FROM has erased it.
+
+A result that exceeds ``outcome_bytes_max`` isn't stored, so a retry fails with 54001. The row from POP or TAKE is
+stored whatever its size, unless the disk is full or the user is short of memory. A statement with BATCHES resumes after
+its last commit.
 """
 
 from __future__ import annotations

@@ -2,6 +2,34 @@
 
 Each mode is one bit. Those of tables and rows conflict as in PostgreSQL (manual, chapter 13.3, "Explicit Locking").
 A store in MongoDB contains these names and numbers, so they must not change.
+
+Besides the locks in ``docs/reference/locks.md``, statements take these:
+
+- ON CONFLICT DO UPDATE locks the existing row, even if its condition is false.
+- An INSERT waits for a transaction that is changing a row that it conflicts with. In a serializable transaction, it
+  reports the duplicate (23505) at once instead.
+- Inserting a child row prevents changes to its parent's unique columns. ACCESS EXCLUSIVE also blocks inserting child
+  rows and deleting parent rows in related tables.
+- Taking a value from a sequence conflicts with altering or dropping it.
+- A transaction with many rows only locks their table if nobody else is writing to it. If its writes no longer fit in
+  memory, it waits for that lock.
+- The CONCURRENTLY forms wait for the transactions that have already written to the table.
+- A query waits for its advisory locks before its row locks. A read-only transaction locks no rows, and creating or
+  dropping a view doesn't block writes.
+
+These rare cases differ from PostgreSQL:
+
+- A row lock that conflicts only with a waiting request joins the queue, instead of being granted.
+- An INSERT outside a transaction only claims its generated ID when it commits, so after a wait, it can deadlock with a
+  transaction that has the same ID.
+- A shared advisory lock can be upgraded while another session is waiting for it.
+- DROP INDEX IF EXISTS keeps its lock on the table if the index is gone after the wait.
+- Two CREATE INDEX statements on one table wait for each other, and renaming an index locks its table.
+- A locking query with GROUP BY or DISTINCT locks all the rows that match its WHERE clause, instead of being rejected.
+
+READ COMMITTED can also fail with 40001 if the privileges change on a table that the transaction has used, or if a write
+that is too large for memory changes the child table of a deleted row. So can a large commit, if someone changes a
+parent row that is referenced by columns other than its key.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""Count the memory of the rows that a query keeps."""
+"""Count the memory of the rows that a query keeps.
+
+A few operations hold values that don't count towards their user's memory limit:
+
+- ``DELETE k, …`` inside a transaction, or in a store that isn't on disk
+- the Redis command XDEL, and a random selection of up to 128 members from a collection
+- AS OF with a list of keys whose values have since shrunk or been deleted
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Hold the schemas in which a session looks for names, and list the temporary schemas of a process."""
+"""Hold the schemas in which a session looks for names, and list the temporary schemas of a process.
+
+Unlike in PostgreSQL, an empty path searches ``public``, and ``"$user"`` only refers to a schema that the user owns.
+``nextval`` ignores the path if its argument is computed.
+"""
 
 from __future__ import annotations
 

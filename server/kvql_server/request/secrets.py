@@ -6,6 +6,9 @@ namespace can become secret later.
 
 Hundreds of messages can quote a value, or something computed from one. So this module doesn't look for values. It
 replaces every message whose code says that it may be about one. SHOW DIFF and DESCRIBE hide their own values.
+
+CREATE TABLE AS and materialized views keep the option. The Redis commands COPY and MOVE refuse a target that isn't
+secret. While the server is down, the shell treats every namespace as secret when it saves its history.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Open the store that the settings name, and choose the exit code if that fails."""
+"""Open the store that the settings name, and choose the exit code if that fails.
+
+A server also exits if someone deletes its ``LOCK`` file, because another server might have opened the folder. On a file
+system where locks have no effect, two servers can corrupt a folder, and a repair keeps the commits of only one.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
 """Carry out CHECK ACCESS: say whether a user may run a statement, and which grant decides. The statement is not run.
 
-The answer has a row for each namespace and sequence that the statement uses, also through views."""
+The answer has a row for each namespace and sequence that the statement uses, also through views.
+
+Of the rules for limited users, only the one that forbids PURGE is checked here. DRY RUN checks all of them.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,11 @@
 """Define the few rules in which a job queue differs from any other table. ``kvql.compiler.queues`` has its
-statements."""
+statements.
+
+Workers can drain a queue even if it has reached its ``max_bytes`` or ``max_keys``. On a full disk, a job must fit
+several times into the disk's reserve. The error texts of failed jobs, at up to 2,000 characters each, can take a queue
+or store to twice its limit, or use half of the reserve. Beyond that, ``job.retry()`` leaves out the text, or fails if
+it is in a transaction.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,10 @@ client cannot add false lines to the log.
 Security events, such as logins and denied requests, go to the logger ``kvql.audit``. They have the fields actor, peer
 (the client's address), what, result, detail, transaction and revision. They never contain values of pairs, passwords or
 tokens. Long fields are shortened, because clients choose some of them.
+
+An audited statement that lacks a privilege has the result ``failed 42501``. The revision of a transaction is in its
+``commit`` event, and a statement with BATCHES reports its last revision. EXPLAIN and DRY RUN aren't recorded, and
+neither is an ordinary write that creates a namespace.
 """
 
 from __future__ import annotations

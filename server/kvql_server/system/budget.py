@@ -1,4 +1,13 @@
-"""Decide how much memory a store in this process may use."""
+"""Decide how much memory a store in this process may use.
+
+The limit comes from the machine, ``ulimit`` and the cgroup, including ``memory.high``. If ``KVQL_MEMORY_BYTES`` is
+small, the defaults of ``spill_bytes`` and ``history_memory_bytes`` follow it. ``spill_bytes`` is only lowered if the
+temporary folder is writable and has 640 MB free, and if ``temp_bytes_max`` is at least 512 MB.
+
+The setting ``max_bytes`` also measures data as if it were in memory: non-ASCII text counts at least double, and each
+index takes about 100 bytes per pair. History that is already on disk survives that limit, unless the unsaved changes
+alone don't fit. Lowering the limit can discard history, but never current data.
+"""
 
 from __future__ import annotations
 

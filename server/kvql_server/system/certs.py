@@ -2,6 +2,10 @@
 
 A certificate authority signs the server's certificate. Its private key, ``ca.key``, can also sign a renewal or the
 certificate of another server. Clients then need nothing new. Servers never read ``ca.key``.
+
+A certificate can't outlive its CA. During the CA's last year, the first ``certs --renew`` adds a new CA, but still
+signs with the old one, until it expires. If the old CA has already expired, the new one signs straight away. Clients
+and gateways reread ``ca.pem`` whenever a connection attempt fails.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """Count what a store does, for SHOW STATUS and ``/metrics``.
 
 These are plain numbers, because a counter of ``prometheus-client`` takes a lock, which costs more than 2 % of a GET.
+
+Most Redis commands have the kind ``redis``, and pipelined Redis writes that are executed together count as one
+statement. Statements in one batch are timed together, and syntax errors aren't counted. If a store has several
+continuous backups, the ``backup_…`` figures describe the one set with ``--backup-to``, or otherwise the most recent.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The command ``\\last``: show the last result whole or in another format, or write it to a file."""
+"""The command ``\\last``: show the last result whole or in another format, or write it to a file.
+
+The file's extension determines the format, and a further ``.gz``, ``.bz2`` or ``.xz`` compresses it.
+"""
 
 from __future__ import annotations
 

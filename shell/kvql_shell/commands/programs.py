@@ -2,6 +2,9 @@
 
 Only the prompt may import this module. Statements in a script, in a pipe or in a file that is read may come from
 somebody else, so they must never start a program.
+
+The program receives tab-separated rows without a header. GET sends the raw value instead, and ``jq`` receives JSON. If
+the user pastes text that would run a program, the shell asks first.
 """
 
 from __future__ import annotations

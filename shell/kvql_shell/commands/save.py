@@ -1,4 +1,9 @@
-"""The command ``\\save FILE``: write the session's statements as a script that gives the same result."""
+"""The command ``\\save FILE``: write the session's statements as a script that gives the same result.
+
+An open transaction and WATCH are left out. A change is commented out if it was reverted with ``undo``, or straight away
+with the suggested RESTORE REVISION. After any other undo, the script still contains the mistake. Generated IDs and
+functions such as ``now()`` can give other values when the script runs.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 The statements are those of SHOW CREATE TABLE. In the script for a whole store, a part whose meaning depends on
 PostgreSQL's rules comes after ``PRAGMA rules = postgres``, and the few statements that would fail are replaced.
+
+The script leaves out comments on schemas, enums and sequences that no table uses.
 """
 
 from __future__ import annotations

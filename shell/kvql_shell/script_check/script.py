@@ -1,4 +1,7 @@
-"""Check the statements of scripts, and of the files that they read with SOURCE."""
+"""Check the statements of scripts, and of the files that they read with SOURCE.
+
+Names are no longer checked after a ROLLBACK of schema changes, or after a SOURCE whose file isn't known in advance.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Format a whole script: its statements, and the comments and empty lines between them."""
+"""Format a whole script: its statements, and the comments and empty lines between them.
+
+A file with a syntax error is left unchanged. So are a SQLite dump, and the settings and COPY data in a PostgreSQL dump.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,10 @@
 
 The server guarantees that a preview leaves nothing behind: it refuses COMMIT, and any statement that a rollback can't
 take back. This module adapts the statements that couldn't otherwise run inside a transaction, and writes no files.
+
+A script's own transactions become savepoints, and a statement with BATCHES runs as a single step. No sequence changes,
+and IMPORT fails at the first row that violates a constraint. Changes to users, roles and privileges appear as notices
+rather than in the diff.
 """
 
 from __future__ import annotations

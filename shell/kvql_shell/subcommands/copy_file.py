@@ -1,4 +1,7 @@
-"""Read files as the source of ``kvql copy``: import them into a store in memory, whole or not at all."""
+"""Read files as the source of ``kvql copy``: import them into a store in memory, whole or not at all.
+
+If the target rejects one of the file's pairs, nothing is deleted. Several files can't be merged into a table.
+"""
 
 from __future__ import annotations
 

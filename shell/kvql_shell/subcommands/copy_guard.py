@@ -5,6 +5,8 @@ both sides, and the revision lets an error name the target's changes. A plain re
 
 The check runs in the copy's own transaction, and reads each namespace in full. So if somebody writes between the check
 and the commit, the commit conflicts, and the check in the next attempt finds the change.
+
+A file whose table has a default such as ``now()`` never matches its dry run.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Make the writes of ``kvql copy`` one commit, so that no reader sees a part of them."""
+"""Make the writes of ``kvql copy`` one commit, so that no reader sees a part of them.
+
+``--replace`` can't make a single commit if the changes exceed the transaction limits, if conflicts keep occurring, or
+if the target is a Redis server. It then gives a notice. With ``--prefix`` or several files, it fails instead.
+"""
 
 from __future__ import annotations
 

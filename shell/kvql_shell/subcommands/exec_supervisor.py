@@ -1,6 +1,9 @@
 """Run the program of ``kvql exec --restart`` as a child process, and restart it when its environment changes.
 
 The child stays in this process group, so it can use the terminal, and a signal for the whole group reaches it too.
+
+A restart sends SIGTERM, and kills the program if it hasn't ended within ``--stop-timeout``. On Windows, the program
+gets no chance to clean up. If the server is down or the new keys are refused, the program keeps running with a warning.
 """
 
 from __future__ import annotations

@@ -37,6 +37,30 @@ To add an operator, follow ``docs/internals/recipes.md``. There is more to edit 
 
 You shouldn't have to edit index selection, grouping, ON CONFLICT, the vectorised operators or undo, because they read
 the typed tree. If one of them needs a new fact, add it to ``TypedNode``.
+
+**A binary symbol** such as ``<->`` can be sent as a call to the function with that name, so it needs no node and no
+change to the protocol. It gets the precedence of ``||``, and doesn't support ANY or ALL, so this route doesn't suit a
+comparison. Add the symbol to ``CONCAT`` in the grammar and to ``OPERATORS`` in ``kvql/ast/expressions.py``, and run
+``make grammar``. Then add a function with ``aliases=["<->"]`` and a signature for each type of operand, and continue
+from step 10 of the recipe.
+
+**An arithmetic operator** with the precedence of ``+`` or ``*`` needs no node either, because ``a * b / c`` is a single
+``Chain``. For an imaginary ``a DIV b``, do step 5 of the recipe, then these steps, and then continue from step 10:
+
+1. Add the rule below to the grammar, and use ``mul_op`` instead of ``MUL_OP`` in ``mul_expr``. Give the keyword a
+   lookahead, and run ``make grammar``::
+
+       ?mul_op: MUL_OP
+           | _DIV -> keyword  // word=_DIV
+
+2. Add ``"DIV"`` to ``_CHAINS`` in ``kvql/printer/expressions.py`` and ``to_syntax_tree``, and to ``_CHAIN`` in
+   ``kvql/compiler/expressions.py``. In the printer's ``Chain`` case, add parentheses as the grammar describes under
+   "Keywords with a condition".
+3. Add a handler to ``value_operators``, which takes its type from ``result_types.of_arithmetic``, and uses
+   ``_quoted_number`` for literals such as ``'5'``. Write its helper in ``library.operators``, with ``modulo`` as your
+   model.
+4. Add the operator to ``_ARITHMETIC`` in ``postgres.operators`` and ``sql.type_inference.parameters``. On the
+   PostgreSQL port, its ``pg_typeof`` should now match that of ``-``.
 """
 
 from kvql_server.sql.expressions.batch_function_builder import notices, page_function, refuse_mistakes, test_function

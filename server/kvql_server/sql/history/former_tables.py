@@ -7,6 +7,9 @@ restore it anyway. For everyone else, nothing shows that it exists.
 
 A statement may use the present table and several former ones together, as in ``INSERT INTO t SELECT * FROM t AS OF …``.
 The transaction therefore opens each former table under a private name, which no real table can have.
+
+If the present table already existed under another name, AS OF reads the present table. HISTORY OF, views and
+``RESTORE FROM … AS OF`` always use the present table, but SHOW DIFF FROM works like AS OF.
 """
 
 from __future__ import annotations

@@ -6,6 +6,10 @@ namespaces). A dropped namespace keeps its history until it is removed permanent
 
 The engine has the defaults. The setting ``history`` replaces their period. It is stored in the catalog, too: otherwise
 one program without the setting would remove the history that the others keep.
+
+On disk, the store's history budget follows the size of its pairs, but keeps the earlier size after a large deletion.
+Read digests are stored separately, with the same limit. When the disk is full, the engine tries to keep the newest 1
+MiB of each namespace's history, but a namespace can lose all of it if the disk is tiny or several namespaces are busy.
 """
 
 from __future__ import annotations

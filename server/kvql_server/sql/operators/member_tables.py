@@ -4,6 +4,10 @@ So the planner needs nothing new: it narrows the keys, and the names of ``scope.
 table is never *current*, which keeps indexes, columns and prepared functions away from it.
 
 A member counts only if its head is visible. That one test covers rights and expiry, and the head is the guard.
+
+``key.type``, ``key.ttl`` and ``key.expires_at`` describe the whole collection, and the other metadata describes the
+member. A list item keeps its position when others are removed, so positions can have gaps. Counting members is fast,
+and so is finding or sorting list items by ``member``.
 """
 
 from __future__ import annotations

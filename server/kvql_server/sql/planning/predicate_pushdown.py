@@ -3,6 +3,9 @@ the index.
 
 The condition itself stays outside. So it is never computed for a row that the inner query leaves out, and neither an
 error nor a notice of it can show such a row. EXISTS works the other way: its conditions choose the pairs outside.
+
+Nothing is pushed into a view that has LIMIT or OFFSET. If it has a window function, only conditions on the PARTITION BY
+columns are. An expression index is used through a view only if both were written in the same SQL dialect.
 """
 
 from __future__ import annotations

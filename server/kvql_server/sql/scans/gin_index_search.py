@@ -3,6 +3,9 @@
 A search may find too many pairs, because the statement checks its condition again. The binder has converted the
 constants already. If it has left one with several meanings, such as ``'{1}'`` with a number or a string, the search
 covers all of them.
+
+The index answers ``IN``, ``=`` on a nested field, ``@>``, ``&&``, ``?``, ``?|`` and ``?&``, but not ``<@``. A pair with
+more than 1,024 values in the indexed field is read by every search.
 """
 
 from __future__ import annotations

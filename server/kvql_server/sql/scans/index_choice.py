@@ -1,4 +1,11 @@
-"""Choose the index that finds the pairs of a statement, and the part of it to read."""
+"""Choose the index that finds the pairs of a statement, and the part of it to read.
+
+A condition such as ``a = 1 OR b = 2`` uses indexes only if both fields are indexed. An index on ``a`` finds
+``a IS NULL`` in a table, but not in a namespace of documents. A query that uses an index reads only the matching pairs,
+so other pairs can't cause errors or conflicts.
+
+An index with NULLS NOT DISTINCT is only used if the query tests every indexed column with ``=`` or IN.
+"""
 
 from __future__ import annotations
 

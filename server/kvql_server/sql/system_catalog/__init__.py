@@ -8,6 +8,15 @@ turns them into rows, and ``standard`` does so for ``information_schema`` and ``
 rows that are the same in every store, and ``functions`` the functions that read the catalog.
 
 To add a table, declare it in ``layouts``. It stays empty unless a function decorated with ``rows_of`` fills it.
+
+The tables differ from PostgreSQL's in these ways:
+
+- In the ``pg_stat_…`` views, only ``n_live_tup``, ``numbackends``, ``deadlocks``, ``xact_commit`` and an index's
+  ``idx_scan`` are counted.
+- ``pg_roles`` lists the user, their roles and the owners of the objects that they can read. ``table_privileges`` and
+  ``relacl`` are limited in the same way. Administrators see everything.
+- ``pg_depend`` lists the tables that a view or expression index uses, but not the columns.
+- ``typarray`` is 0 for a table's row type, ``castfunc`` is 0, and ``oprcode`` is ``-``.
 """
 
 from __future__ import annotations

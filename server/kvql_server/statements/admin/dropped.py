@@ -7,6 +7,13 @@ internal name.
 
 ``remove_due`` removes namespaces permanently: after DROP with PURGE, or when the time for RESTORE is over. If the store
 is full, the module ``space`` removes some of them earlier.
+
+Once a namespace has been removed, its commits disappear from SHOW HISTORY. Administrators can still see when it was
+erased and by whom, but not its name.
+
+If the disk would be full even without any history, DROP permanently removes a namespace of 256 KiB or more, with a
+warning. A server then also removes the namespaces that were dropped earlier. If a purged namespace shares layers with
+others, freeing its space needs room for one layer.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 The record of a namespace contains the rights of other users on it. Rights on all namespaces are in the record of the
 user or role that has them. ``ADMIN`` on all namespaces is the permission ``ADMIN`` of ``users.json``.
+
+WHERE KEY can't be used with ADMIN or on a view. An INSERT that generates its own keys needs a grant without WHERE KEY,
+because the keys would reveal how many hidden pairs there are.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Find the sequences that a statement changes, for CHECK ACCESS."""
+"""Find the sequences that a statement changes, for CHECK ACCESS.
+
+A user who only has privileges on a key prefix can't read the counter of a table's sequence, so their dumps don't
+preserve it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Carry out LOCK TABLE, and take the locks of BEGIN IMMEDIATE. Both need the right to write all rows of a table."""
+"""Carry out LOCK TABLE, and take the locks of BEGIN IMMEDIATE. Both need the right to write all rows of a table.
+
+In the modes that are weaker than SHARE, other sessions can still write the rows that they select by key. In embedded
+mode, every mode blocks all other writers.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Carry out VACUUM."""
+"""Carry out VACUUM.
+
+VACUUM merges the layers into as few files as possible. Rewriting needs free space: on a disk of at least 100 MB, a
+store that isn't growing can occupy 80% of it. Reclaiming the space of deleted pairs needs room for a checkpoint, so if
+the log is larger than the disk's reserve, the user may have to delete more data.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Carry out SET CONSTRAINTS and PRAGMA foreign_keys."""
+"""Carry out SET CONSTRAINTS and PRAGMA foreign_keys.
+
+The actions CASCADE and RESTRICT always take effect immediately, even after ``PRAGMA foreign_keys = OFF``.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,8 @@
 If an account sets a price from 5 to 0 and then back to 5, the diff is empty, but an application may have used the 0 in
 the meantime. To find such a *reversal*, the commits are replayed one at a time. A change reverses an earlier one if it
 gives a pair, field, member or definition a value that it had before. "Absent" counts as a value.
+
+The check stops after about 100,000 changes, and is skipped if the diff ends at its LIMIT.
 """
 
 from __future__ import annotations

@@ -7,6 +7,9 @@ has no key::
     ALTER   shop  NULL  column price    price int  price int NOT NULL
 
 As in SHOW HISTORY, privileges, owners and temporary objects don't count as definitions.
+
+Users see the definitions of the tables that they can read, and of the sequences, types and schemas that they own. With
+LIKE, definitions aren't compared. Between two different tables, the names of constraints and indexes are ignored.
 """
 
 from __future__ import annotations

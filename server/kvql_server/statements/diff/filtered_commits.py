@@ -8,6 +8,8 @@ results are then joined wherever one run continues from the value that an earlie
     other    name  a → b                 other    price 6 → 10
     chosen   price 6 → 7                 chosen   price 10 → 11
     result   price 5 → 7                 result   price 5 → 6, price 10 → 11
+
+The commits that remove expired pairs are never chosen. The results that are joined must fit in ``query_bytes_max``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Turn the states that SHOW DIFF compares into its rows."""
+"""Turn the states that SHOW DIFF compares into its rows.
+
+The rows are sorted by namespace and key. In an array or list, an inserted item is shown at its new position, and any
+other item at its old position. For other collections, ``path`` identifies the member, and a sorted set shows its scores
+as the values. On the PostgreSQL port, ``old_value`` and ``new_value`` have the type ``text``.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Open the states for SHOW DIFF TRANSACTION: each namespace as the transaction found it, and with its writes."""
+"""Open the states for SHOW DIFF TRANSACTION: each namespace as the transaction found it, and with its writes.
+
+In a serializable transaction, the old values count as read.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 ``expressions.misspelt_fields`` finds the evidence in the rows that the statement has read. The search only runs if
 there is such evidence, and never makes the transaction conflict with others.
+
+An indexed field, a field inside a view, ``coalesce(color, colour)`` and a test with IS NOT MISSING or IS NOT NULL are
+never refused. If a query returns many rows, the error comes after the last one.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Describe one commit, as far as the user may see it."""
+"""Describe one commit, as far as the user may see it.
+
+In ``changes``, a schema change adds a field such as ``"definition": "altered"``, and a table whose history no longer
+covers the commit has ``"history": "ended"``. In ``statements``, IMPORT and COPY appear as PUT, UPSERT or INSERT.
+``session`` is a random ID for the connection, and ``system_user`` is the operating system user of an embedded process.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Decide which parts of the history a user may see. Today's rights count, also for old commits."""
+"""Decide which parts of the history a user may see. Today's rights count, also for old commits.
+
+A statement's text is shown only if the user can read all the keys of its tables, and only while those tables have the
+commit in their history. OF also accepts a dropped table, as long as the user could restore it.
+"""
 
 from __future__ import annotations
 

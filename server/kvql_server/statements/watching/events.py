@@ -4,6 +4,10 @@ A WATCH can have a condition, as in ``WATCH ns WHERE value > 5``. If a new pair 
 pair that satisfied it is removed, the event is DELETE or EXPIRE. A changed pair gives the event UPDATE if it satisfies
 the condition before and after the change, ENTER if only after it, and LEAVE if only before it. All other changes give
 no event.
+
+The events of a commit are sorted by key, except for EXPIRE events, which are sorted by expiry time. A watch with a
+condition ends if a column is dropped, renamed or converted. If its user is granted more keys, it includes them from
+then on.
 """
 
 from __future__ import annotations

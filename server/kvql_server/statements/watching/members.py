@@ -1,4 +1,7 @@
-"""Make the events of WATCH MEMBERS OF. The watcher follows the pairs of the members as it follows any pairs."""
+"""Make the events of WATCH MEMBERS OF. The watcher follows the pairs of the members as it follows any pairs.
+
+Each event includes the ``member`` and ``score``. A change of score appears as a DELETE followed by a PUT.
+"""
 
 from __future__ import annotations
 

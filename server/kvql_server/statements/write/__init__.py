@@ -7,4 +7,7 @@ take the same path.
 The SQL statements are in ``inserts``, ``updates`` and ``merge``, and ``row_writer`` stores the rows that they compute.
 ``views`` and ``collections`` handle writes to views and to the members of collections, and ``restore`` executes
 RESTORE. ``pair_validation`` checks a pair before it is written, whichever statement writes it.
+
+DRY RUN treats a statement with BATCHES as one commit. It skips ``max_keys`` and ``max_bytes`` inside a transaction, and
+if an embedded store is read-only or another process is writing to it. DRY RUN ALTER never checks ``max_bytes``.
 """

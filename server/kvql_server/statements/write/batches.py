@@ -4,6 +4,10 @@ Such a statement makes many commits, called batches. Each reads the pairs in the
 the last key of the batch before. So the statement changes no pair twice, even if the new pair still satisfies the
 condition. It depends only on the pairs that it changes: other clients can write to the rest of the namespace without a
 conflict. The module ``executor.commands.batches`` makes the commits.
+
+A pair that another client inserts is included if its key sorts after the current batch. A Redis server has no key
+order. The server's time limit applies to each commit, while the client's timeout applies to the whole statement. After
+a lost connection, the Python client resumes by itself. A statement with BATCHES can't change a primary key.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 A load gets a bulk commit, which is several times faster than the commits of its batches. It must have the same result
 as these, and must disturb nobody. Otherwise it is refused without any effect, and the client sends the batches.
+
+Another connection, transaction, watch or replica can therefore rule out a load. So can rejected rows, deferrable or
+self-referencing constraints, and some uses of sequences and ON CONFLICT DO UPDATE. The client doesn't attempt one for a
+pipe, or with asyncio in embedded mode.
 """
 
 from __future__ import annotations

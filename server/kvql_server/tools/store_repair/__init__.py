@@ -9,4 +9,6 @@ Damaged blocks of pairs are only removed with ``--discard-damaged``, which ``dis
 - ``salvage`` and ``salvage_history`` work out which pairs and which history survive.
 - ``discard_report`` tells the operator what will be lost, before anything is changed.
 - ``repair_collections`` makes the collections consistent again afterwards.
+
+After a repair, the first process that needs an index rebuilds it, which takes about 100 bytes of memory per pair.
 """

@@ -17,4 +17,7 @@ error. After the last row, ``reporting`` gets the statement's syntax tree from `
 slip mend it, and prints it.
 
 Most statements never import this package: their callers first make a cheap test.
+
+An empty namespace or an optional field isn't evidence of a mistake. The evidence comes from the rows, so a query may
+only fail after its last one. A write through a view only gets warnings.
 """

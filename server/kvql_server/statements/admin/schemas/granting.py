@@ -1,4 +1,8 @@
-"""Carry out GRANT and REVOKE on a schema, and on all its tables."""
+"""Carry out GRANT and REVOKE on a schema, and on all its tables.
+
+Only administrators can grant CREATE on ``public``. The helper namespaces of a cache don't need it, as long as the user
+can write to the cache.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Carry out DROP and TRUNCATE with what depends on their objects, and tie a restored table to the others again."""
+"""Carry out DROP and TRUNCATE with what depends on their objects, and tie a restored table to the others again.
+
+If a referenced table has been replaced, the restored foreign key refers to the new table. It becomes NOT VALID if some
+rows no longer match, and is dropped if the referenced column is gone.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Carry out the actions of ALTER that only tune PostgreSQL. They check their names, and change no result."""
+"""Carry out the actions of ALTER that only tune PostgreSQL. They check their names, and change no result.
+
+Dumps keep these clauses, apart from REPLICA IDENTITY, CLUSTER ON and STATISTICS.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Carry out INSERT INTO MEMBERS OF, which adds members to collections of any kind. Dumps and copies consist of it."""
+"""Carry out INSERT INTO MEMBERS OF, which adds members to collections of any kind. Dumps and copies consist of it.
+
+TTL applies to the whole collection, and INSERT OR REPLACE first deletes all its members. A stream entry gets the next
+ID unless the row has a ``member``, and a ``member`` without a ``value`` only advances the stream's last ID. Binary data
+in an entry is written as ``{"$base64": "…"}``. An entry with binary or duplicate field names is an array of alternating
+names and values, such as ``["a", 1, "a", 2]``.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Carry out INSERT INTO. The module ``insert_rows`` reads the rows, and ``row_writer`` writes them."""
+"""Carry out INSERT INTO. The module ``insert_rows`` reads the rows, and ``row_writer`` writes them.
+
+A new key whose expiry time is already in the past is skipped.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Apply ON CONFLICT: decide what an INSERT does with a row that already exists."""
+"""Apply ON CONFLICT: decide what an INSERT does with a row that already exists.
+
+If DO UPDATE changes a row's primary key, a later row of the same statement can't take the old key (23505), although
+PostgreSQL allows that.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Apply the assignments of UPDATE … SET and ON CONFLICT DO UPDATE SET, such as ``SET value = 1, key.ttl = 5m``."""
+"""Apply the assignments of UPDATE … SET and ON CONFLICT DO UPDATE SET, such as ``SET value = 1, key.ttl = 5m``.
+
+SET leaves its target unchanged if the new value is NULL because it reads a missing field. A subquery returns a missing
+field as an ordinary NULL, which SET does store.
+"""
 
 from __future__ import annotations
 
