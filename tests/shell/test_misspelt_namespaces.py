@@ -47,6 +47,22 @@ def test_a_typo_creates_no_namespace(statement):
         connection.execute(statement)
 
 
+@pytest.mark.parametrize("prefix", ["", "DRY RUN "])
+def test_a_typo_in_an_import_creates_no_namespace(tmp_path, prefix):
+    (tmp_path / "rows.csv").write_text("id,name\n7,Gus\n")
+    statement = "IMPORT FROM 'rows.csv' INTO flgas KEY id"
+    with connect(":memory:", autocommit=True, files=tmp_path) as connection:
+        connection.execute("CREATE NAMESPACE flags")
+        before = connection.execute("SHOW NAMESPACES").fetchall()
+        with pytest.raises(Error, match="did you mean flags\\? if not, run USE flgas") as failure:
+            connection.execute(prefix + statement)
+        assert failure.value.sqlstate == "3F000"
+        assert connection.execute("SHOW NAMESPACES").fetchall() == before
+        connection.execute("USE flgas")
+        connection.execute(statement)
+        assert connection.execute("SELECT name FROM flgas").fetchall() == [("Gus",)]
+
+
 def test_a_typo_in_a_batch_creates_no_namespace():
     with connect(":memory:", autocommit=True) as connection:
         connection.execute("CREATE NAMESPACE flags")
@@ -89,8 +105,8 @@ def test_the_namespace_in_use_can_have_any_name(write):
 @pytest.mark.parametrize(
     ("statements", "code"),
     [
-        ("IMPORT FROM 'rows.csv' INTO custmers KEY id", 0),
-        ("IMPORT FROM 'rows.csv' INTO custmers KEY nothing", 3),
+        ("IMPORT FROM 'rows.csv' INTO customer KEY id", 0),
+        ("IMPORT FROM 'rows.csv' INTO customer KEY nothing", 3),
         ("USE custmers; PUT a 1", 0),
         ("USE custmers; PUT a 1; PUT b 2; PUT c 3;", 0),
     ],
