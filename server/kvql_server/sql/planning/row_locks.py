@@ -35,10 +35,18 @@ def _members_called(name: str, members: Sequence[Member]) -> list[Member]:
     return found or [one for one in members if isinstance(one, Pairs) and own_name(one.table.namespace) == name]
 
 
-def _reads_set_operation(context: Context, query: pb.SelectCommand) -> bool:
-    queries = context.call.statement.queries
-    inner = [queries[source.query] for source in query.sources if source.kind == pb.Source.QUERY]
-    return any(source.kind in SET_OPERATIONS for one in inner for source in one.sources)
+def _refuse_set_operation(context: Context, query: pb.SelectCommand) -> None:
+    """Raise 0A000 if a locking clause applies to UNION, INTERSECT or EXCEPT, whose rows can't be traced to a table."""
+    inner = [source for source in query.sources if source.kind == pb.Source.QUERY]
+    locked = [query]
+    for source in inner:
+        if any(not lock.of or source.alias in lock.of for lock in query.locks):
+            locked.append(context.call.statement.queries[source.query])
+    if any(source.kind in SET_OPERATIONS for one in locked for source in one.sources):
+        strength = pb.RowLock.Strength.Name(query.locks[0].strength).replace("_", " ")
+        message = f"FOR {strength} is not allowed with UNION/INTERSECT/EXCEPT"
+        hint = "lock the rows with a separate query for each table, or remove the locking clause"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint=hint)
 
 
 def _targets(context: Context, clauses: Clauses) -> list[Target]:
@@ -57,6 +65,9 @@ def _targets(context: Context, clauses: Clauses) -> list[Target]:
     if not context.call.statement.locks_rows:
         warn(context, "a locking clause inside a view has no effect; add it to the outer query instead")
         return []
+    # A stored view must keep working, and so must the CREATE VIEW that an export has for it.
+    if not (context.builder.is_in_view or context.builder.tolerates_mistakes):
+        _refuse_set_operation(context, clauses.command)
     targets: list[Target] = []
     for member in members:
         if own := [lock for lock in locks if not lock.of or any(member in named[name] for name in lock.of)]:
@@ -69,6 +80,4 @@ def _targets(context: Context, clauses: Clauses) -> list[Target]:
             raise errors.error(errors.WRONG_OBJECT, message)
     if members and not targets:
         warn(context, "no rows are locked, because the query's rows do not come directly from a table's current data")
-    elif any(not lock.of for lock in locks) and _reads_set_operation(context, clauses.command):
-        warn(context, "rows returned by UNION, INTERSECT or EXCEPT are not locked")
     return targets

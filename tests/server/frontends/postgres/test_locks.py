@@ -289,13 +289,21 @@ def test_settings_of_waits_have_a_unit(players):
         "SELECT id FROM p UNION SELECT id FROM p FOR UPDATE",
         "SELECT id FROM p UNION ALL SELECT id FROM p ORDER BY 1 LIMIT 1 FOR UPDATE",
         "SELECT * FROM p, (SELECT id FROM p EXCEPT SELECT 1) q FOR UPDATE",
+        "SELECT * FROM p, (SELECT id FROM p EXCEPT SELECT 1) q FOR UPDATE OF q",
     ],
 )
-def test_a_set_operation_warns_that_it_locks_nothing(con, query):
-    warnings = []
-    con.add_notice_handler(lambda notice: warnings.append(notice.severity))
-    assert con.execute(query.replace("FROM p", "FROM t")).fetchall()
-    assert warnings == ["WARNING"]
+def test_a_set_operation_cannot_be_locked(con, query):
+    with pytest.raises(psycopg.errors.FeatureNotSupported, match="FOR UPDATE is not allowed with UNION/INTERSECT"):
+        con.execute(query.replace("FROM p", "FROM t"))
+
+
+def test_a_table_beside_a_set_operation_can_be_locked(con):
+    assert con.execute("SELECT * FROM t, (SELECT 1 UNION SELECT 2) q FOR UPDATE OF t").fetchall()
+
+
+def test_a_view_with_a_locked_set_operation_keeps_working(con):
+    con.execute("CREATE TEMP VIEW united AS SELECT id FROM t UNION SELECT id FROM t FOR UPDATE")
+    assert con.execute("SELECT * FROM united FOR UPDATE").fetchall()
 
 
 @pytest.mark.parametrize(("setting", "code"), [("lock_timeout", "55P03"), ("statement_timeout", "57014")])
