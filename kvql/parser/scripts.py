@@ -13,7 +13,7 @@ from functools import cache
 from typing import Any, Final, NamedTuple
 
 from kvql import errors
-from kvql.ast import CopyStream, FieldDef, Name, Statement, UseRules
+from kvql.ast import CopyStream, Expression, FieldDef, Name, Statement, UseRules
 from kvql.errors import Error
 from kvql.parser import bulk_put_parser, checks, shapes
 from kvql.parser.bulk_put_parser import Columns
@@ -100,6 +100,8 @@ class Reading:
         """The positions of each table's columns for whole numbers."""
         self.types: dict[str, FieldDef] = {}
         """The column type that stands for each enum and domain."""
+        self.checks: dict[str, tuple[Expression, ...]] = {}
+        """The CHECK conditions of each domain, in which the column is called ``value``."""
         self.left_out: list[tuple[str, str]] = []
         """The parts that were taken out of the current statement, each with the reason."""
 

@@ -74,7 +74,8 @@ def translated(text: str, where: Span, reading: Reading) -> Parsed | None:
                 reading.copy = ast.CopyStream("")
                 raise _refused("COPY with options", "to load a CSV file, use IMPORT")
             case ast.CreateNamespace() | ast.Alter() | ast.CreateView() | ast.CreateIndex() if reading.types:
-                return item._replace(statement=_with_base_types(item.statement, reading.types))
+                checked = _with_domain_checks(item.statement, reading)
+                return item._replace(statement=_with_base_types(checked, reading.types))
             case ast.Analyze():
                 return None
     except errors.Error as e:
@@ -93,12 +94,51 @@ def _own_type(text: str, reading: Reading) -> str:
         return ""
     verb, name, rest = *map(str.lower, found.group(1, 2)), found[3]
     if verb != "create":
-        return "the domain was replaced by its base type" if name in reading.types else ""
+        # Any other ALTER DOMAIN would change the rules for the domain's columns, so it remains an error.
+        is_harmless = verb != "alter" or rest.upper().startswith("OWNER")
+        return "the domain was replaced by its base type" if name in reading.types and is_harmless else ""
     table = parse_one(f"CREATE TABLE t (c {rest})", Span(0, 0), postgres=True).statement
     if not isinstance(table, ast.CreateNamespace):
         return ""
+    own_checks = [one.check for one in table.constraints if one.check is not None]
+    reading.checks[name] = (*_domain_checks(table.fields[0].type, reading), *own_checks)
     reading.types[name] = base = _with_base_types(table.fields[0], reading.types)
-    return f"columns of this domain use the type {base.type.name}, without the domain's constraints"
+    return f"columns of this domain use the type {base.type.name}, and get the domain's constraints"
+
+
+def _domain_checks(kind: ast.TypeName, reading: Reading) -> tuple[ast.Expression, ...]:
+    """Return the CHECK conditions of a type, which has none unless it is a domain."""
+    name = parts_in(kind.name.removesuffix("[]"))[-1].lower()
+    checks = reading.checks.get(name, ())
+    if checks and kind.name.endswith("[]"):
+        raise _refused("an array of a domain with a CHECK", f"use an array of {reading.types[name].type.name}")
+    return checks
+
+
+def _column_checks(field: ast.FieldDef, reading: Reading) -> tuple[ast.Constraint, ...]:
+    """Return the checks of a column's domain as constraints on that column."""
+
+    def renamed(column: ast.Column) -> ast.Column:
+        return ast.Column((names.part(field.name.text),)) if column.parts == (names.VALUE,) else column
+
+    checks = _domain_checks(field.type, reading)
+    return tuple([ast.Constraint("CHECK", check=replaced(check, ast.Column, renamed)) for check in checks])
+
+
+def _with_domain_checks(statement: Any, reading: Reading) -> Any:
+    """Add a CHECK constraint to a CREATE TABLE or ALTER TABLE for each check of a column's domain."""
+    if isinstance(statement, ast.CreateNamespace):
+        added = [check for field in statement.fields for check in _column_checks(field, reading)]
+        return changed(statement, constraints=(*statement.constraints, *added))
+    if not isinstance(statement, ast.Alter):
+        return statement
+    actions = []
+    for action in statement.actions:
+        actions.append(action)
+        if action.field is not None and action.action in ("ADD_COLUMN", "SET_TYPE"):
+            checks = _column_checks(action.field, reading)
+            actions += [ast.Alteration("ADD_CONSTRAINT", constraints=(check,)) for check in checks]
+    return changed(statement, actions=tuple(actions))
 
 
 def _with_base_types(node: Any, types: dict[str, ast.FieldDef]) -> Any:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kvql import connect
+from kvql import IntegrityError, connect
 
 pytestmark = pytest.mark.long
 Kvql = Callable[..., subprocess.CompletedProcess[str]]
@@ -112,3 +112,27 @@ def test_replacements_are_named_and_no_value_is_cut(load: Kvql, tmp_path: Path) 
     assert rows(tmp_path, 'SELECT * FROM "a b"') == [("long", 1.125, 1)]
     done = load(f"{SQLITE}CREATE TABLE untyped (x);\nINSERT INTO untyped VALUES(X'01');\n")
     assert "ERROR 42804 at dump.sql:3:" in done.stderr and "declare the column as bytea" in done.stderr
+
+
+def test_columns_get_the_checks_of_their_domains(load: Kvql, tmp_path: Path) -> None:
+    done = load(f"""{POSTGRES}
+        CREATE DOMAIN public.positive AS integer CONSTRAINT positive_check CHECK ((VALUE > 0));
+        ALTER DOMAIN public.positive OWNER TO ann;
+        CREATE DOMAIN public.digit AS public.positive CHECK ((VALUE < 10));
+        CREATE TABLE public.e (a public.positive, "B b" public.digit, value integer, d integer);
+        ALTER TABLE public.e ADD c public.positive, ALTER d TYPE public.positive;
+        INSERT INTO public.e VALUES (10, 9, -1, NULL, 1);
+    """)
+    assert done.returncode == 0, done.stderr
+    for column, number in [("a", 0), ('"B b"', 0), ('"B b"', 10), ("c", 0), ("d", 0)]:
+        with pytest.raises(IntegrityError, match="23514"):
+            rows(tmp_path, f"INSERT INTO e ({column}) VALUES ({number}) RETURNING a")
+
+
+@pytest.mark.parametrize(
+    "statement",
+    ["ALTER DOMAIN public.year ADD CHECK (VALUE < 3000) NOT VALID", "CREATE TABLE public.e (years public.year[])"],
+)
+def test_a_domain_check_that_cannot_be_kept_is_refused(load: Kvql, statement: str) -> None:
+    done = load(f"{POSTGRES}CREATE DOMAIN public.year AS integer CHECK (VALUE > 0);\n{statement};\n")
+    assert "ERROR 0A000 at dump.sql:4:" in done.stderr
