@@ -15,6 +15,7 @@ from kvql.values import Type
 from kvql.values.texts import shorten
 from kvql_server.engines.base import Page
 from kvql_server.request.memory import WIDE_CELLS, row_bytes_max
+from kvql_server.sql.context import sql_context
 from kvql_server.sql.expressions import untyped
 from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.code_generator import Builder
@@ -83,12 +84,15 @@ def refuse_mistakes(builder: Builder) -> None:
     """Raise an error if the rows that a statement has read show that it is a mistake. A write calls this before it
     commits."""
     skipped = builder.skipped
-    if builder.tolerates_mistakes or not (builder.notes or skipped.doubts or skipped.types):
+    if not (builder.notes or skipped.doubts or skipped.types):
         return
-    if refusals := [one for one in (*builder.notes, *skipped.doubts.values()) if isinstance(one, Refusal)]:
-        raise min(refusals).error()
-    if mismatch := untyped.first_mismatch(builder):
-        raise mismatch.error(_parameters(builder))
+    if not builder.tolerates_mistakes:
+        if refusals := [one for one in (*builder.notes, *skipped.doubts.values()) if isinstance(one, Refusal)]:
+            raise min(refusals).error()
+        if mismatch := untyped.first_mismatch(builder):
+            raise mismatch.error(_parameters(builder))
+    elif builder.call is None or not sql_context(builder.call).contains_view:
+        return
     if not all(isinstance(kind, Type | surprises.Comparison) for kind in skipped.types):
         from kvql_server.sql.expressions.likely_mistakes import reporting
 

@@ -304,7 +304,13 @@ def json_contains(value: Json, item: Any) -> bool:
 
 
 def _with_item(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
-    return calls.plain(builder, function, [operands[0], comparands.item_of(builder, operands[1])])
+    document = operands[0]
+    item = comparands.item_of(builder, operands[1])
+    if builder.checks_mistakes and item.is_given and item.known is not None and not document.is_constant:
+        from kvql_server.sql.expressions.likely_mistakes import containment
+
+        document = containment.watch(builder, document, item)
+    return calls.plain(builder, function, [document, item])
 
 
 define(

@@ -72,6 +72,10 @@ READS: list[tuple[str, list[Any]]] = [
     ("SELECT key WHERE n + 1 IN (ids)", ["a"]),
     ("SELECT key WHERE lower('B') IN (t)", ["a"]),
     ("SELECT key WHERE o = 'u'", ["a"]),
+    ("""SELECT key WHERE JSON_CONTAINS(t, '"b"')""", ["a"]),
+    ("""SELECT key WHERE json_contains(t, '["b", "c"]')""", ["a"]),
+    ("SELECT key WHERE json_contains(ids, '2')", ["a"]),
+    ("""SELECT key WHERE json_contains(o, '{"x": "u"}')""", ["a"]),
     ("SELECT key WHERE 'x' IN (o)", ["a"]),
     ("SELECT key WHERE items = 'z'", ["a"]),
     ("SELECT key WHERE items[*].s = 'z'", ["a"]),
@@ -119,6 +123,8 @@ RIGHT = [
     "SELECT key WHERE t = 'b' OR 'b' IN t",
     "SELECT key WHERE value = 1 OR t = 'none' OR t = [\"a\"]",
     "SELECT value - 'example.org'",
+    """SELECT json_contains(t, 'b'), json_contains(t, '"z"'), json_contains(t, '"b"'::text), json_contains(t, '[]')""",
+    """SELECT json_contains(items, '{"q": 1}'), json_contains(ids, 2)""",
     "SHOW KEYS LIKE 'z*'",
     "SELECT items.none, t.q",
     'SELECT json_patch(value, {"example.org": 1.5})',
@@ -236,6 +242,29 @@ def test_a_hint_does_not_show_the_inside_of_a_view(con: kvql.Connection) -> None
     con.execute("CREATE VIEW v AS SELECT id, j FROM d WHERE id < 77")
     [slip] = slips(con, "DELETE FROM v WHERE j.t = 'a'")
     assert kvql.parse(slip.hint) == kvql.parse("DELETE FROM v WHERE 'a' IN j.t")
+
+
+@pytest.mark.parametrize("write", ["DELETE FROM v", "UPDATE v SET id = 2"])
+def test_a_slip_in_a_write_through_a_view_is_refused(con: kvql.Connection, write: str) -> None:
+    con.execute("CREATE TABLE d (id int PRIMARY KEY, j jsonb)")
+    con.execute('INSERT INTO d VALUES (1, {"t": ["a"], "u": ["b"]})')
+    con.execute("CREATE VIEW v AS SELECT id, j FROM d WHERE j.u <> 'b'")
+    with pytest.raises(kvql.Error, match=r"'a' <> ALL \(j.t\)"):
+        con.execute(f"{write} WHERE j.t <> 'a'")
+    assert con.execute("SELECT id FROM d").fetchall() == [(1,)]
+    # the slip in the view's own condition doesn't stop a write
+    assert con.execute(f"{write} WHERE j.t <> 'a'::text").rowcount == 1
+
+
+def test_json_contains_is_checked_in_a_cached_plan_but_not_in_a_view(con: kvql.Connection) -> None:
+    query = "SELECT key FROM main WHERE json_contains(t, ?)"
+    for harmless in ("b", '"z"'):
+        for _ in range(policy.AFTER + 2):
+            con.execute(query, [harmless]).fetchall()
+        with pytest.raises(kvql.Error, match="fails to match 1 document"):
+            con.execute(query, ['"b"']).fetchall()
+    con.execute("""CREATE VIEW v AS SELECT key AS k FROM main WHERE json_contains(t, '"b"')""")
+    assert con.execute("SELECT * FROM v").fetchall() == []
 
 
 def test_the_page(con: kvql.Connection) -> None:
