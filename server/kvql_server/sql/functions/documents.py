@@ -307,9 +307,9 @@ def _with_item(builder: Builder, function: Scalar, operands: list[Item]) -> Item
     document = operands[0]
     item = comparands.item_of(builder, operands[1])
     if builder.checks_mistakes and item.is_given and item.known is not None and not document.is_constant:
-        from kvql_server.sql.expressions.likely_mistakes import containment
+        from kvql_server.sql.functions import mysql_containment
 
-        document = containment.watch(builder, document, item)
+        document = mysql_containment.watch(builder, document, item)
     return calls.plain(builder, function, [document, item])
 
 

@@ -8,7 +8,6 @@ with its rule, its message and its correction:
 - ``hidden``: ``key`` or ``value`` is copied where the field of that name was meant.
 - ``compared``: an array or object is compared with a scalar.
 - ``arrays``: an array stands where its items were meant.
-- ``containment``: ``json_contains`` gets JSON in a string, as in MySQL.
 - ``positions``: positions from 0 and from 1 are mixed.
 - ``literal``: a dotted path or a ``*`` is taken literally, and matches nothing.
 

@@ -15,10 +15,11 @@ from kvql.values import Json
 from kvql.values.texts import shorten
 from kvql_server.sql.expressions.code_fragments import Item
 from kvql_server.sql.expressions.library import casts
+from kvql_server.sql.expressions.library.operand_coercion import meanings
 from kvql_server.sql.expressions.library.operators import Skipped
+from kvql_server.sql.expressions.library.ordering import has_item
 from kvql_server.sql.expressions.likely_mistakes.base import Names, Slip, checked, counted
 from kvql_server.sql.functions.arrays import contains
-from kvql_server.sql.functions.documents import json_contains
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
@@ -70,6 +71,8 @@ def _is_json(text: Any) -> bool:
 
 
 def _check(skipped: Skipped, document: Any, text: str, part: Any) -> Any:
-    if type(document) is Json and not json_contains(document, text) and contains(document, part):
+    if type(document) is not Json or any(has_item(document, one) for one in meanings([text])):
+        return document
+    if contains(document, part):
         skipped.types[UnparsedJson(str(text))] += 1
     return document
