@@ -112,7 +112,8 @@ def censor_result(transaction: Transaction, call: Call, result: Result) -> None:
     if command not in _WITHOUT_VALUES and command not in _WITH_OWN_NOTICES:
         _censor_notices(used, result)
         names = transaction.names
-        if COMMANDS[command or ""].writes and names.opened.keys() - names.secrets.keys():
+        # a Redis command has no request, and no diff of its transaction
+        if command is not None and COMMANDS[command].writes and names.opened.keys() - names.secrets.keys():
             names.may_have_copied_secrets = True
     if call.request.mode == pb.MODE_DRY_RUN:
         _censor_preview(used, result)
