@@ -270,7 +270,10 @@ def with_login(address: str, user: str | None, password: str | None) -> str:
 def _namespace(query: str, text: str) -> str | None:
     from urllib.parse import parse_qsl
 
-    settings = dict(parse_qsl(query, keep_blank_values=True))
+    given = parse_qsl(query, keep_blank_values=True)
+    if len({value for name, value in given if name == "ns"}) > 1:
+        raise _invalid(text, "a target can name only one namespace")
+    settings = dict(given)
     namespace = settings.pop("ns", None)
     if settings:
         raise _invalid(text, f'"{next(iter(settings))}" is not a valid option; use ?ns= to choose a namespace')

@@ -37,7 +37,8 @@ def test_targets(text: str, target: Target) -> None:
 @pytest.mark.parametrize(
     "text",
     ["", "http://localhost", "kvql://", "kvql:///ns", "kvql://h:port", "kvql://h:99999", "kvql://h/a/b", "kvql://h/a?x=1",
-     "localhost:7443", "db.example.com:7443/shop", "kvql+unix://host/sock", "kvql+unix:///s?nss=1", "kvql+file:"],
+     "localhost:7443", "db.example.com:7443/shop", "kvql+unix://host/sock", "kvql+unix:///s?nss=1", "kvql+file:",
+     "kvql+file:shop?ns=staging&ns=prod"],
 )  # fmt: skip
 def test_invalid_targets(text: str) -> None:
     with pytest.raises(errors.OperationalError) as caught:
