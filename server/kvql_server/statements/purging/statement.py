@@ -67,6 +67,8 @@ async def purge(transaction: Transaction, call: Call) -> Result:
     if record.materialized:  # its history has copies that no REFRESH erases
         call = call.part(call.request)
         call.principal = replace(call.principal, writes_into=name)
+    if not call.engine.abilities.erases_rows:
+        raise errors.error(errors.NOT_SUPPORTED, "this store's engine cannot erase rows", hint="use DELETE instead")
     if request.mode in _COMMITTING_MODES and transaction.is_block:
         hint = "PURGE cannot be rolled back; end the transaction first, or connect with autocommit"
         raise errors.error(errors.ACTIVE_TRANSACTION, "PURGE cannot run inside a transaction block", hint=hint)
