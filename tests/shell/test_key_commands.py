@@ -306,10 +306,10 @@ def test_the_suggested_lock() -> None:
 
 @pytest.mark.usefixtures("settings")
 def test_a_command_may_come_before_its_target(capfd: pytest.CaptureFixture[str]) -> None:
-    assert main(["copy", "./s", "./t"]) == main(["./t", "upsert", "other", '"2"', "--json"]) == 0
+    assert main(["copy", "./s", "./t"]) == main(["./t", "upsert", "other", "3"]) == 0
     assert main(["diff", "./s", "./t"]) == 1
     assert main(shlex.split(capfd.readouterr().err.partition(" use kvql ")[2])) == 0
-    assert capfd.readouterr().out.splitlines()[1:] == ['UPDATE\tmain\tother\t\\N\t2\t"2"']
+    assert capfd.readouterr().out.splitlines()[1:] == ["UPDATE\tmain\tother\t\\N\t2\t3"]
 
 
 @pytest.mark.usefixtures("settings")
@@ -350,7 +350,7 @@ def test_a_pattern_gets_a_command(words: list[str], capfd: pytest.CaptureFixture
 
 
 @pytest.mark.usefixtures("settings")
-@pytest.mark.parametrize("form", ["tsv", "csv", "table"])
-def test_a_dry_run_shows_a_change_of_type(form: str, capfd: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.parametrize(("form", "is_quoted"), [("table", True), ("markdown", True), ("tsv", False), ("csv", False)])
+def test_a_dry_run_quotes_a_string_only_for_people(form, is_quoted, capfd):
     assert main(["./s", "--format", form, "-c", "DRY RUN UPSERT other '25'"]) == 0
-    assert '"25"' in capfd.readouterr().out
+    assert ('"25"' in capfd.readouterr().out) is is_quoted

@@ -82,7 +82,7 @@ def write_rows(
     ``footer`` is the last line, which only formats for people have. In it, ``{rows}`` is replaced by, for example, ``3
     rows``.
     """
-    if form in (*PEOPLE, Format.MARKDOWN, Format.TSV, Format.CSV) and (at := _old_value_position(columns)):
+    if form in (*PEOPLE, Format.MARKDOWN) and (at := _old_value_position(columns)):
         from kvql_shell.render.differences import told_apart
 
         rows = (told_apart(row, at) for row in rows)

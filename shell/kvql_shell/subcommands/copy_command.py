@@ -86,6 +86,8 @@ def _refuse_file_target(options: Arguments) -> None:
         path, form = ("/dev/stdout", "json") if target == "-" else (target, "")
         line = CommandLine(options.source)
         command = foreign_commands.export(line, path, options.prefix, form)
+        if foreign_commands.is_file_name(options.source or ""):  # a file has no other namespaces
+            raise Misuse(f"kvql copy writes to stores, not to files; to write {path}, use {command}")
         whole = f"all namespaces go to a folder with kvql copy --all --create {line.shown_target} ./backup"
         single = f"to write only {line.namespace} to {path}, use {command}"
         raise Misuse(f"kvql copy writes to stores, not to files; {whole}; {single}")

@@ -77,7 +77,7 @@ def test_a_settings_file_as_the_target_is_not_taken_for_a_server(copy):
     Path("a.json").write_text('{"port": 80}')
     code, _, said = copy("a.json", "out.yaml")
     assert code == 1
-    assert "to write a settings file, use EXPORT" in said
+    assert said.strip().endswith("""to write out.yaml, use kvql a.json -c "EXPORT TO 'out.yaml'\"""")
 
 
 def test_a_dry_run_creates_nothing(copy):
