@@ -363,7 +363,7 @@ MUTANTS: Final = (
         "etcd",
     ),
     Mutant(
-        "a checkpoint forgets what expired and what was deleted", "hashtable.checkpoint_history", "encode_steps",
+        "a checkpoint forgets what expired and what was deleted", "hashtable.checkpoint_history", "_flags_of",
         "(_EXPIRED if step.expired else 0)", "0",
         "etcd",
     ),

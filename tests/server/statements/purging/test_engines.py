@@ -11,7 +11,6 @@ from contextlib import closing
 
 import pytest
 from kvql_server.engines import base, opening
-from kvql_server.engines.hashtable import assembly
 from kvql_server.engines.mongodb import recent_log_cache, upkeep
 from kvql_server.engines.mongodb.database import Choice
 from kvql_server.engines.mongodb.engine import MongoEngine
@@ -20,6 +19,7 @@ from kvql_server.executor import Executor
 from kvql_server.model.read_digests import key_token
 from kvql_server.system.clock import ManualClock
 
+from tests.folders import with_checkpoints
 from tests.repetitions import enough
 from tests.server.engines.etcd.test_etcd import files
 from tests.server.engines.fake_etcd import FakeEtcd
@@ -131,13 +131,14 @@ async def mongodb_content(database):
 
 
 @pytest.mark.parametrize("story", STORIES.values(), ids=STORIES)
+@pytest.mark.checkpoints
 async def test_in_etcd(story):
     etcd = FakeEtcd()
     clock = ManualClock()
     revisions, expected = await expected_for(story)
 
     async def start():
-        return await session_on(assembly.with_checkpoints("etcd://fake/store", files=files(etcd), clock=clock), clock)
+        return await session_on(with_checkpoints("etcd://fake/store", files=files(etcd), clock=clock), clock)
 
     session = await start()
     assert await tell(story, session) == revisions
@@ -149,10 +150,11 @@ async def test_in_etcd(story):
     await session.executor.engine.close()
 
 
+@pytest.mark.checkpoints
 async def test_the_copy_of_a_broken_log_leaves_etcd():
     clock = ManualClock()
     store = files(FakeEtcd())
-    session = await session_on(assembly.with_checkpoints("etcd://fake/store", files=store, clock=clock), clock)
+    session = await session_on(with_checkpoints("etcd://fake/store", files=store, clock=clock), clock)
     with closing(store.create("log-00000001.kvl.broken")) as copy:
         copy.write_at(b"secret-name", 0)
     await tell(f"{PEOPLE}; {ROW}", session)
