@@ -195,8 +195,7 @@ class Command:
         is_known = source.foreign is not None and not options.all and has_pairs(source)
         counts, name = {} if is_known else namespaces(source), source.namespace
         self._others = "" if options.all else with_pairs(counts, but=[name])
-        is_chosen = options.all or address.namespace is not None
-        self._left_out = [] if is_chosen or source.foreign is not None else [one for one in counts if one != name]
+        self._left_out = [] if options.all or source.foreign is not None else [one for one in counts if one != name]
         self._hint = f"\nthese source namespaces contain data: {self._others}" if self._others else ""
         if options.all:
             if not (counts or options.allow_empty or options.follow):
