@@ -32,10 +32,6 @@ def nesting(node: Any, text: str, start: int, end: int, check: Check | None = No
             waiting += [(getattr(item, name), depth + 1, limit) for name in item._fields]
     if text.count("(", start, end) <= NESTING_MAX:
         return
-    # Reading all tokens again is slow. A long list of VALUES has few brackets left after two levels are removed.
-    outer = _INNERMOST.sub(" ", _INNERMOST.sub(" ", text[start:end]))
-    if outer.count("(") + outer.count("[") + 2 <= NESTING_MAX:
-        return
     open_brackets = 0
     for token in trace(text, start, check).tokens:
         bracket = text[token.start]
@@ -47,9 +43,6 @@ def nesting(node: Any, text: str, start: int, end: int, check: Check | None = No
             open_brackets -= 1
 
 
-_INNERMOST: Final = lazy_pattern(r"""\((?:[\w\s,.:+?]|[-$]\d|'[^'\\()\[\]]*')*\)""")
-"""Matches a pair of brackets with no others inside. It allows nothing that could put the closing one into a string or
-a comment."""
 _FRAME: Final = 5
 """The number of upper levels of a syntax tree that are not nested expressions: EXPLAIN, the statement, its clause, and
 the item in the clause. The limit for nesting does not count them."""
