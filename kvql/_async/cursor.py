@@ -88,9 +88,12 @@ class AsyncCursor:
         columns = self.columns
         if columns is None:
             return None
-        # a JSON column can also hold strings and numbers, so it has no single type of value
-        codes = [Type.JSON if one.declared in ("json", "jsonb") else one.type for one in columns]
-        return tuple((one.name, code, None, None, None, None, None) for one, code in zip(columns, codes, strict=True))
+        described = []
+        for one in columns:
+            # a JSON column can also hold strings and numbers, so it has no single type of value
+            code = Type.JSON if one.declared in ("json", "jsonb") else one.type
+            described.append((one.name, code, None, None, None, None, None))
+        return tuple(described)
 
     @property
     def rowcount(self) -> int:
