@@ -38,7 +38,7 @@ def survey(files: Sequence[DataFile], path: Sequence[str]) -> Findings:
     name = ".".join(path)
     times = MemberTimes(files[0].options, (), ())
     for fragments in fragments_of(files, path):
-        times.look_at_columns(lambda _, fragments=fragments: fragments, [name])  # type: ignore[misc]  # it has a default
+        times.look_at_columns({name: fragments}.__getitem__, [name])
         if times.is_settled(name):
             break
     findings = Findings()

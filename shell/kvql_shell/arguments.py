@@ -277,7 +277,9 @@ def _parse_key_command(words: Sequence[str]) -> Arguments | None:
     options.key_command = name = _SYNONYMS.get(rest[0].lower(), rest[0].lower())
     options.operands = rest[1:]
     # Only a value may start with a dash, as in -5. A mistyped option must never be stored.
-    value_at = (2 if options.target is None else 3) if KEY_COMMANDS[name][0] == "KEY [VALUE]" else None
+    value_at = None
+    if KEY_COMMANDS[name][0] == "KEY [VALUE]":
+        value_at = 2 if options.target is None else 3
     for at, word in enumerate(unknown):
         is_value = at == value_at and len(options.operands) == 2
         if re.fullmatch(r"--[a-z][\w-]*(=.*)?" if is_value else r"--?[A-Za-z].*", word):

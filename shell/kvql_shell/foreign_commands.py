@@ -94,8 +94,8 @@ def _for_files(name: str, operands: list[str], line: CommandLine) -> str | None:
     first = operands[0] if operands else ""
     match name:
         case "export" | "dump" | "save":
-            is_file = is_file_name(first)
-            command = export(line, first if is_file else "data.json", "" if is_file else first)
+            path, prefix = (first, "") if is_file_name(first) else ("data.json", first)
+            command = export(line, path, prefix)
             return f"to write the namespace {line.namespace} to a file, use {command}"
         case "import" | "load":
             return f"use {merging_import(line, first.removeprefix('@') or 'data.json')}"

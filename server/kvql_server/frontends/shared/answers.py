@@ -65,7 +65,12 @@ def _column_weight(column: Sequence[Any]) -> int:
     weight = 0
     for cell in column:
         kind = type(cell)
-        weight += 4 * len(cell) + 4 if kind is str or kind is bytes else len(cell.text) + 4 if kind is Json else 12
+        if kind is str or kind is bytes:
+            weight += 4 * len(cell) + 4
+        elif kind is Json:
+            weight += len(cell.text) + 4
+        else:
+            weight += 12
     return weight
 
 
