@@ -34,6 +34,7 @@ _is_part_of_name: Final = re.compile(rf"[._@][^\W\d]|-[A-Z]+$|(?:st|nd|rd|th) {_
 """Matches the text after the number in ``9-A``, ``1.jpg``, ``123@qq.com``, ``5th Ave`` and ``12 Main St``."""
 _is_multiplier: Final = re.compile("[kKMB]|bn|[mb]illion").fullmatch
 _is_clock: Final = re.compile(r"[0-9]+(?::[0-9]{2}){1,2}(?:\.[0-9]+)?").fullmatch
+_MORNING_HOUR: Final = 6
 _DURATION: Final = ":"
 _MULTIPLIER: Final = "M"
 _INTERVAL: Final = "h m"
@@ -194,8 +195,8 @@ def mixed_clocks(cells: Iterable[str]) -> str | None:
         return None
     starts = {int(cell.partition(":")[0]) for cell in short}
     hours = {int(cell.partition(":")[0]) for cell in clocks.difference(short)}
-    # Times of day are spread over the same hours, whether they have seconds or not.
-    are_times_of_day = max(starts | hours) <= 24 and min(starts) <= max(hours)
+    # Times of day are spread over the same hours, whether they have seconds or not. Durations stay near zero.
+    are_times_of_day = max(hours) >= _MORNING_HOUR and max(starts | hours) <= 24 and min(starts) <= max(hours)
     return None if are_times_of_day else max(short)
 
 

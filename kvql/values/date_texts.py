@@ -101,6 +101,8 @@ DAY_FIRST: Final = "dmy"
 MONTH_FIRST: Final = "mdy"
 PERIODS: Final = "periods"
 """The order of a column of months or quarters. Only there do ``2026-04`` and ``Q2 2026`` stand for 1 April."""
+WITH_SECONDS: Final = "with seconds"
+"""The order of a column of times of day that only sometimes have seconds. The others are given ``:00``."""
 _ORDERS: Final = {DAY_FIRST: DAY_FIRST, "dayfirst": DAY_FIRST, MONTH_FIRST: MONTH_FIRST, "monthfirst": MONTH_FIRST}
 
 
@@ -111,7 +113,7 @@ class TimeForm(NamedTuple):
     """``TIMESTAMP``, ``DATE``, ``MONTH``, ``QUARTER``, or for times of day ``H:MM`` or ``HH:MM``, perhaps followed by
     ``:SS``."""
     order: str = ""
-    """``DAY_FIRST`` or ``MONTH_FIRST``, if the file had the years at the end, or ``PERIODS``."""
+    """``DAY_FIRST`` or ``MONTH_FIRST``, if the file had the years at the end, ``PERIODS`` or ``WITH_SECONDS``."""
     spelling: str = ""
     """For timestamps: a text that differs between two columns if they cannot be compared as texts.
     For any kind: ``TIMES_AS_WRITTEN``, if the cells are not yet in this form."""
@@ -241,7 +243,7 @@ def as_iso(cell: str, order: str = "", *, is_uniform: bool = False, in_utc: bool
     if parts is None:
         return None
     if "year" not in parts:
-        return _clock(parts)
+        return _clock({"seconds": ":00", **parts} if order == WITH_SECONDS else parts)
     day = _date(parts, order)
     clock = _clock(parts) if "hour" in parts else ""
     if day is None or clock is None:

@@ -15,6 +15,7 @@ from kvql.errors import Error
 from kvql.files.options import Options
 from kvql.files.readers.blocks import EMPTY_TEXT, Block, SheetText, Uncalculated
 from kvql.files.types import numbers
+from kvql.files.types.date_doubts import dotted_months
 from kvql.files.types.numbers import SPACES, Spelling
 from kvql.files.undecided import ODD_CELLS_MAX
 from kvql.values import Json, date_texts
@@ -110,6 +111,8 @@ class Counts:
     """Whether a cell with one of the ``_LABEL_SUFFIXES`` has several digits."""
     measured: set[Spelling | None] = field(default_factory=set)
     """The spellings of the numbers in these cells."""
+    months: set[int] | None = field(default_factory=set)
+    """The months, as long as every cell is like ``12.2019``."""
     has_single_digits: bool = False
     has_several_digits: bool = False
     """Whether any number is more than a single digit."""
@@ -181,6 +184,8 @@ class Counts:
         joined = "\n".join(cells) + "\n"
         self.is_plain &= not self.rules.nulls and joined.count("\n") == len(cells) and bool(numbers.are_plain(joined))
         self.nans += cells.get("NaN", 0)
+        if self.months is not None:
+            self._look_for_months(block, at, cells)
         new: set[tuple[Hashable, str | None]] = set()
         has_odd_cells = False
         for cell, count in cells.items():
@@ -202,6 +207,13 @@ class Counts:
             self._find_examples(block, at, file, new)
         if has_odd_cells and len(self.odd_cells) <= ODD_CELLS_MAX and not self.is_surely_text:
             self._find_odd_cells(block, at, cells)
+
+    def _look_for_months(self, block: Block, at: int, shapes: Iterable[str]) -> None:
+        gaps = {"", *self.rules.nulls, *self.rules.markers}
+        # The shapes rule out most columns, whose cells then don't have to be decoded.
+        may_be_months = all(shape in gaps or shape.rstrip()[-len(".2019") :][:1] == "." for shape in shapes)
+        months = dotted_months(cell for cell in block.column(at) if cell not in gaps) if may_be_months else None
+        self.months = None if months is None else months.union(self.months or ())
 
     def _count_text(self, cell: str, count: int) -> None:
         if _is_identifier(cell):

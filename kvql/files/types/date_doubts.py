@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from kvql.support.patterns import lazy_pattern
@@ -23,6 +23,7 @@ _BIRTH: Final = re.compile("(?i)birth|born|dob|geb[ou]|naissance|nacimiento").se
 _PERIODS: Final = (set(range(1, 13)), {1, 4, 7, 10}, {3, 6, 9, 12})
 """The months of a monthly or quarterly series."""
 _MONTH_AND_YEAR: Final = lazy_pattern(r"(?:0?[1-9]|1[0-2])([-/])(?:19|20)[0-9]{2}")
+_MONTH_DOT_YEAR: Final = lazy_pattern(r"(0?[1-9]|1[0-2])\.(?:19|20)[0-9]{2}")
 _NAME_AND_NUMBER: Final = lazy_pattern(r"([^\W\d]{3,10})([- /])[0-9]{1,2}")
 _NUMBER_AND_NAME: Final = lazy_pattern(r"[0-9]{1,2}([- /])([^\W\d]{3,10})")
 _WITH_ZONE: Final = lazy_pattern(r"(.*:[0-9]{2}.{0,13}?) \(?(?:[A-Z]{2,5}|(?:UTC|GMT) ?[-+][0-9:]+|\w+/\w+)\)?")
@@ -106,6 +107,17 @@ def unclear_spelling(cell: str) -> UnclearDates | None:
     if (found := _WITH_ZONE.fullmatch(cell)) and "year" in (date_texts.parts_of(found[1]) or ()):
         return UnclearDates("the time zone is unknown or ambiguous")
     return UnclearDates("the name of the month or weekday is unknown") if _WITH_WORDS.fullmatch(cell) else None
+
+
+def dotted_months(cells: Iterable[str]) -> set[int] | None:
+    """Return the months of cells such as ``12.2019``, which are also numbers. Return None if any cell differs."""
+    months = set()
+    for cell in cells:
+        found = _MONTH_DOT_YEAR.fullmatch(cell.strip())
+        if found is None:
+            return None
+        months.add(int(found[1]))
+    return months
 
 
 def may_be_serial(column: str, cell: str) -> bool:

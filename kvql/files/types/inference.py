@@ -106,6 +106,9 @@ class ColumnInference:
             return Reading(Type.BOOLEAN, self._missing())
         if sorts == {JSON} and not self._seen.of[MISSING]:
             return Reading(Type.JSON)
+        may_be_dates = self._seen.rules.options.date_format != "" and not self._findings.is_export
+        if may_be_dates and len(self._seen.months or ()) > 1:  # a rate such as 1.2019 varies only after the point
+            return self._of_dotted_months(sorts)
         may_be_times = 2 * self._seen.of[TEXT] > self._seen.count(sorts - {PLACEHOLDER}) and CONVERTED not in sorts
         if may_be_times and any(times := self._times.decide(self._name, is_alone=self._context.has_one_time)):
             return self._of_times(times)
@@ -113,6 +116,12 @@ class ColumnInference:
         if sorts and sorts <= number_sorts(self._seen, mark):
             return self._of_number_like(mark)
         return self._of_mixture(sorts, mark)
+
+    def _of_dotted_months(self, sorts: set[Hashable]) -> Reading:
+        cause = f"{self._seen.example(sorts)} may be a month and a year, or a number"
+        hint = "if they are months, " + add_option("date_format", "MM.YYYY", self._name)
+        hint += "; if they are numbers, " + add_option("types", "decimal", self._name)
+        return self._undecided(Undecided(self._name, cause, hint))
 
     def _of_number_like(self, mark: str | None) -> Reading:
         """Decide about a column in which every cell can be read as a number."""

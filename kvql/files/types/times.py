@@ -315,6 +315,7 @@ class TimeSurvey:
         if "hour" in parts:
             self._hours.add(len(parts["hour"]))
             self._has_seconds |= "seconds" in parts
+            self._has_minutes_only |= "seconds" not in parts
             self._has_halves |= "half" in parts
             self._is_iso &= "half" not in parts
         if "year" not in parts:
@@ -329,7 +330,6 @@ class TimeSurvey:
             zone = parts.get("zone", "Z")
             self._gaps.add(parts["gap"])
             self._fractions.add(max(0, len(parts.get("seconds", "")) - len(":00.")))
-            self._has_minutes_only |= "seconds" not in parts
             self._has_z |= zone[-1].isalpha() and "zone" in parts
             self._is_iso &= len(parts["hour"]) == 2 and zone[0] in "Z+-"
             if zone[-1].isdigit():
@@ -443,8 +443,11 @@ class TimeSurvey:
 
     def _of_clocks(self, name: str) -> Times:
         seconds = ":SS" if self._has_seconds else ""
-        if self._is_iso and len(self._hours) == 1:
+        order = date_texts.WITH_SECONDS if self._has_seconds and self._has_minutes_only else ""
+        is_sorted = self._is_iso and len(self._hours) == 1
+        if is_sorted and not order:
             return Times(TimeForm(("HH:MM" if 2 in self._hours else "H:MM") + seconds))
         start = f"column {short(name)} has times such as {shorten(self._example)}"
         notice = f"{start}; they are converted to 24-hour format, as in '09:30', so that they sort chronologically"
-        return Times(TimeForm(f"HH:MM{seconds}"), lru_cache(maxsize=4096)(date_texts.as_iso), notice)
+        convert = lru_cache(maxsize=4096)(partial(date_texts.as_iso, order=order))
+        return Times(TimeForm(f"HH:MM{seconds}", order), convert, notice, is_sorted=is_sorted)

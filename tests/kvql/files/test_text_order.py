@@ -138,6 +138,7 @@ def test_one_leading_zero_does_not_make_numbers_sort_as_text(load):
 @pytest.mark.parametrize(
     "cells",
     ["45m|2h 5m|9h 30m|15h 1m", "50 mins|1 hr 5 mins|2 hrs", "59.123|1:02.100|1:10.000", "9:10|48:10|1:02:00|2:05:03",
+     "0:45|3:05|1:02:00", "00:45|03:05|01:02:00",
      "18:10|21:05|01:02:00", "-69:45:22|-05:10:52.8|+05:19:56.0|+70:43:12", "5'9|5'11|6'|6'2", "%9,4|%12,5|%100"],
 )  # fmt: skip
 def test_the_hint_sorts_values_with_several_units(load, write, cells):
@@ -151,6 +152,29 @@ def test_the_hint_sorts_values_with_several_units(load, write, cells):
 def test_times_and_codes_that_are_in_order_as_strings_need_no_cast(load, write, cells):
     cells = cells.split("|")
     assert values(load, f"SELECT n FROM {write(cells)} ORDER BY c") == list(range(len(cells)))
+
+
+@pytest.mark.parametrize("cells", ["09:00|09:00:00|09:00:30|17:45", "9:00|9:00:00|9:00:30|17:45:00"])
+@pytest.mark.parametrize("time", ["09:00", "9:00", "09:00:00", "9am"])
+def test_a_time_is_the_same_with_and_without_seconds(load, write, cells, time):
+    source = write(cells.split("|"))
+    assert values(load, f"SELECT n FROM {source} WHERE c = '{time}' ORDER BY n") == [0, 1]
+    assert values(load, f"SELECT n FROM {source} WHERE c >= '{time}' ORDER BY n") == [0, 1, 2, 3]
+    assert values(load, f"SELECT c FROM {source} WHERE c > '{time}' ORDER BY c") == cells.split("|")[2:]
+
+
+@pytest.mark.parametrize("cells", ["12.2019|1.2020|10.2020", "12.2019|01.2020|10.2020"])
+def test_months_with_a_dot_are_not_sorted_as_numbers(load, cells):
+    rows = [f"{n},{cell}\n" for n, cell in enumerate(cells.split("|"))]
+    (load.folder / "a.csv").write_text("n,c\n" + "".join(rows) + "3,\n")
+    source = re.search(r"write ('a.\w+' WITH \(.*?\))", hint_for(load, "FROM 'a.csv' ORDER BY c"))[1]
+    assert values(load, f"SELECT n FROM {source} ORDER BY c") == [0, 1, 2, 3]
+
+
+@pytest.mark.parametrize("cells", ["1.1998|1.2010|1.2045", "1.2020|2.2020|3.1415"])
+def test_numbers_that_resemble_months_need_no_option(load, cells):
+    (load.folder / "a.csv").write_text("c\n" + cells.replace("|", "\n") + "\n")
+    assert list(map(str, values(load, "SELECT max(c) FROM 'a.csv'"))) == cells.split("|")[-1:]
 
 
 def test_the_hint_converts_a_column_with_both_decimal_separators(load):
