@@ -102,6 +102,7 @@ class JsonRows:
     ) -> None:
         """If the file has been converted from another format, ``text`` is the JSON to read instead."""
         self._text = text
+        self._key_names = key_names
         self._source, self._options, self._findings = source, options, findings
         self._text_fields = [name for name, kind in declared.items() if kind is Type.TEXT]
         timed = [name for name, kind in declared.items() if kind is Type.TIMESTAMP]
@@ -212,7 +213,13 @@ class JsonRows:
                 yield page
 
     def may_reject(self) -> bool:
-        return True
+        """Check JSON Lines quickly. Anything unusual is left to a full pass, which finds the row and the cause."""
+        if self._shape.layout is not Layout.LINES or self._options.has_date_format:
+            return True
+        with closing(self._chunks(counts=False)) as chunks:
+            pages = _on_lines(chunks, 0, self._options.row_length_max)
+            rows = chain.from_iterable(page.rows for page in pages)
+            return not uniform_rows.are_objects_with_keys(rows, self._key_names)
 
     def first_names(self) -> list[str]:
         with closing(self._texts(0)) as pages:

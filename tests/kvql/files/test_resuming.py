@@ -51,6 +51,23 @@ def test_an_unreadable_row_fails_before_anything_is_written(load, monkeypatch, h
     assert len(load.pairs()) == ROWS and len(load.rejected(name)) == 1
 
 
+@pytest.mark.parametrize(
+    ("key", "clauses"), [("id", "KEY id"), ("id", "KEY ('k' || id)"), ("key", "")], ids=["column", "computed", "key"]
+)
+@pytest.mark.parametrize(
+    "bad",
+    ['{"n": 1}', '{"K": "x", "n": 1} {}', '{"K": "x", "n": 1, "m": [1,]}', '{"K": "x", "n": Infinity}', "[1]",
+     r'{"K": "x", "n": 1, "\ud800": 1}', '{"K": "x", "n": 1, "m": ' + "[" * 9999 + "]" * 9999 + "}"],
+    ids=range(7),
+)  # fmt: skip
+def test_the_quick_check_of_json_lines_misses_no_unreadable_row(load, monkeypatch, key, clauses, bad):
+    monkeypatch.setattr(importing, "_HELD_BYTES_MAX", 0)
+    lines = [json.dumps({key: f"k{n}", "n": n}) for n in range(ROWS)]
+    failure = load.fails("\n".join([*lines, bad.replace("K", key)]), clauses, "a.jsonl")
+    assert f"line {ROWS + 1}: " in failure and "nothing was written" in failure
+    assert load.pairs() == {}
+
+
 @pytest.mark.parametrize("name", ["a.csv", "a.json", "a.jsonl"])
 @pytest.mark.parametrize("table", ["TABLE t (k serial PRIMARY KEY, id int)", "NAMESPACE t"])
 def test_the_hint_resumes_after_a_quota(load, name, table):
