@@ -329,8 +329,10 @@ class JsonRows:
                 line = scanner.line
                 for row in [scanner.value()] if layout is Layout.RECORD else transposed(scanner):
                     yield None, line, row
+            elif layout is Layout.ARRAY:
+                yield from scanner.item_texts()
             else:
-                for name in scanner.items() if layout is Layout.ARRAY else scanner.members():
+                for name in scanner.members():
                     yield name, scanner.line, scanner.value()
         if scanner.peek():
             error = scanner.mistake("unexpected text after the end of the JSON value")

@@ -22,6 +22,7 @@ from kvql.values import NESTING_MAX, quote
 _DECODER: Final[Any] = json.JSONDecoder(parse_int=len, parse_float=len, parse_constant=len, strict=False)
 _scan: Final = _DECODER.scan_once
 _BLANK: Final[Any] = re.compile(r"[ \t\r\n]*").match
+_COMMA_BEFORE_ROW: Final = re.compile(r"[ \t\r\n]*,[ \t\r\n]*(?=[{\[])").match
 _MARGIN: Final = 16
 """A mistake this near to the end of the text that was read may only be a value that goes on."""
 
@@ -134,6 +135,23 @@ class Scanner:
             if self.peek() != "]":
                 self.take(",")
         self.take("]")
+
+    def item_texts(self) -> Iterator[tuple[None, int, str]]:
+        """Read the array that comes next. Yield each item as a row without a name: None, its line and its text."""
+        for _ in self.items():
+            yield None, self.line, self.value()
+            # The objects and arrays that end within this chunk need none of the checks in ``value``.
+            text = self._text
+            while comma := _COMMA_BEFORE_ROW(text, self._at):
+                start = comma.end()
+                try:
+                    end = _scan(text, start)[1]
+                except (ValueError, StopIteration, RecursionError):
+                    break
+                self._line += line_ends(text[self._counted : start])
+                self._counted = start
+                self._at = end
+                yield None, self._line, text[start:end]
 
     def members(self) -> Iterator[str]:
         """Go to the value of each member of the object that comes next, and yield its name. The caller must read it."""
