@@ -1404,9 +1404,7 @@ class TimeColumn(_message.Message):
     "YYYY-MM" for months in that spelling, and "quarter" for the first days of quarters.
     """
     order: _builtins.str
-    """"dmy" or "mdy", if constants such as 01/02/2026 are dates. "periods", if 2026-04 and Q2 2026 stand for 1 April.
-    "with seconds", if only some times of day have seconds.
-    """
+    """"dmy" or "mdy", if constants such as 01/02/2026 are dates. "periods", if 2026-04 and Q2 2026 stand for 1 April."""
     spelling: _builtins.str
     """For timestamps: any text that is equal for two columns if their texts can be compared with each other.
     For any kind: "as written", if the server must convert the texts to this kind before it compares or sorts them.

@@ -101,8 +101,6 @@ DAY_FIRST: Final = "dmy"
 MONTH_FIRST: Final = "mdy"
 PERIODS: Final = "periods"
 """The order of a column of months or quarters. Only there do ``2026-04`` and ``Q2 2026`` stand for 1 April."""
-WITH_SECONDS: Final = "with seconds"
-"""The order of a column of times of day that only sometimes have seconds. The others are given ``:00``."""
 _ORDERS: Final = {DAY_FIRST: DAY_FIRST, "dayfirst": DAY_FIRST, MONTH_FIRST: MONTH_FIRST, "monthfirst": MONTH_FIRST}
 
 
@@ -113,7 +111,7 @@ class TimeForm(NamedTuple):
     """``TIMESTAMP``, ``DATE``, ``MONTH``, ``QUARTER``, or for times of day ``H:MM`` or ``HH:MM``, perhaps followed by
     ``:SS``."""
     order: str = ""
-    """``DAY_FIRST`` or ``MONTH_FIRST``, if the file had the years at the end, ``PERIODS`` or ``WITH_SECONDS``."""
+    """``DAY_FIRST`` or ``MONTH_FIRST``, if the file had the years at the end, or ``PERIODS``."""
     spelling: str = ""
     """For timestamps: a text that differs between two columns if they cannot be compared as texts.
     For any kind: ``TIMES_AS_WRITTEN``, if the cells are not yet in this form."""
@@ -235,7 +233,7 @@ def as_iso(cell: str, order: str = "", *, is_uniform: bool = False, in_utc: bool
     """Return a date or a time as ISO 8601 writes it, or None if the cell is not a valid one.
 
     A time of day, and a date that begins with the year, keep their precision. With ``is_uniform``, each time has a
-    ``T`` and seconds. With ``in_utc``, it is also converted to UTC.
+    ``T`` and seconds. With ``in_utc``, it is also converted to UTC, and a time of day gets seconds too.
     """
     if order == PERIODS and (period := period_of(cell.strip())):
         return period[1]
@@ -243,7 +241,7 @@ def as_iso(cell: str, order: str = "", *, is_uniform: bool = False, in_utc: bool
     if parts is None:
         return None
     if "year" not in parts:
-        return _clock({"seconds": ":00", **parts} if order == WITH_SECONDS else parts)
+        return _clock({"seconds": ":00", **parts} if in_utc else parts)
     day = _date(parts, order)
     clock = _clock(parts) if "hour" in parts else ""
     if day is None or clock is None:
@@ -341,8 +339,6 @@ def meaning(text: str, *, form: TimeForm) -> str | datetime:
 
 
 def _like_clocks(clock: str, kind: str) -> str:
-    if len(clock) == len("HH:MM"):
-        clock += ":00"
     if not kind.endswith(":SS") and len(clock) == len("HH:MM:SS"):
         clock = clock.removesuffix(":00")
     if kind.startswith("HH"):

@@ -217,6 +217,11 @@ class TimeSurvey:
         return 2 * self._sorts[_OTHER] < self._sorts.total() or not self._sorts
 
     @property
+    def may_be_times(self) -> bool:
+        """Whether the cells seen so far make this a column of dates, times or periods."""
+        return self._period is not None or (bool(self._sorts) and self.is_possible)
+
+    @property
     def is_settled(self) -> bool:
         """Whether further cells can't change how the dates are converted."""
         if self._sorts.total() <= _ENOUGH or self._period:
@@ -443,11 +448,10 @@ class TimeSurvey:
 
     def _of_clocks(self, name: str) -> Times:
         seconds = ":SS" if self._has_seconds else ""
-        order = date_texts.WITH_SECONDS if self._has_seconds and self._has_minutes_only else ""
-        is_sorted = self._is_iso and len(self._hours) == 1
-        if is_sorted and not order:
+        if self._is_iso and len(self._hours) == 1:
+            if self._has_seconds and self._has_minutes_only:  # 09:00 must equal 09:00:00
+                return Times(TimeForm("HH:MM:SS", spelling=TIMES_AS_WRITTEN))
             return Times(TimeForm(("HH:MM" if 2 in self._hours else "H:MM") + seconds))
         start = f"column {short(name)} has times such as {shorten(self._example)}"
         notice = f"{start}; they are converted to 24-hour format, as in '09:30', so that they sort chronologically"
-        convert = lru_cache(maxsize=4096)(partial(date_texts.as_iso, order=order))
-        return Times(TimeForm(f"HH:MM{seconds}", order), convert, notice, is_sorted=is_sorted)
+        return Times(TimeForm(f"HH:MM{seconds}"), lru_cache(maxsize=4096)(date_texts.as_iso), notice)

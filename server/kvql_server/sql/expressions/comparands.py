@@ -29,6 +29,7 @@ from kvql_server.sql.expressions.library.operand_types import (
     OperandType,
     Origin,
     exactly,
+    need_one_spelling,
     of_type,
     united,
 )
@@ -44,17 +45,14 @@ _NOTES_MAX: Final = 20
 def meet(builder: Builder, operands: Sequence[Item], *, is_ordered: bool = False) -> list[Item]:
     """Convert the constants of an operator that compares its first operand with each of the others. ``is_ordered`` is
     true for ``<``, ``>`` and BETWEEN."""
-    if any(item.type.has_written_times for item in operands):
+    if need_one_spelling([item.type for item in operands if item.known is None or item.type.times]):
         from kvql_server.sql.expressions.file_times import for_comparison
 
-        operands = for_comparison(builder, operands, is_ordered=is_ordered)
+        operands = for_comparison(builder, operands)
     if any(item.type.times for item in operands) and any(item.type.only is Type.TIMESTAMP for item in operands):
         from kvql_server.sql.expressions.file_times import as_iso
 
         operands = [as_iso(builder, item) for item in operands]  # a month such as 2026-04 needs its day
-    if is_ordered and _have_other_spellings(operands):
-        builder.needs_rows = True
-        operands = [_as_timestamp(builder, item) if item.type.times else item for item in operands]
     met = _converted_for(builder, _beside_floats(builder, operands), is_ordered=is_ordered)
     if builder.rules.dialect.reads_spelt_values:
         met = _with_spelt_numbers(builder, met)
@@ -230,17 +228,6 @@ def _beside_times(builder: Builder, operands: Sequence[Item]) -> Sequence[Item]:
         return operands
     as_time = partial(operand_coercion.read, beside=exactly(Type.TIMESTAMP))
     return [converted(builder, item, as_time) if item.kind is str else item for item in operands]
-
-
-def _have_other_spellings(operands: Sequence[Item]) -> bool:
-    """Return whether operands are columns of files whose timestamps differ in their zones or separators."""
-    forms = [item.type.times for item in operands if item.type.times]
-    return len({spelling for kind, _, spelling in forms if kind == "timestamp"}) > 1
-
-
-def _as_timestamp(builder: Builder, item: Item) -> Item:
-    code = f"{builder.bind(operand_coercion.as_time)}({item.code}, skipped, {row_of(builder, item)})"
-    return Item(code, item.depth + 1, exactly(Type.TIMESTAMP), column=item.column)
 
 
 def _beside_time_texts(builder: Builder, operands: Sequence[Item]) -> Sequence[Item]:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from kvql.language.names import short
 from kvql.result import Notice, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, date_texts
-from kvql.values.date_texts import DATE, MONTH, TIMESTAMP, TimeForm
+from kvql.values.date_texts import MONTH, TIMESTAMP, TimeForm
 from kvql.values.sql_types import named
 from kvql.values.texts import NULL_MARKERS
 from kvql_server.catalog.records import Field
@@ -19,29 +19,66 @@ from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.code_fragments import Item, is_text_constant
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.file_times import FileTimes
+from kvql_server.sql.expressions.library.operand_types import FULL_CLOCK, exactly, need_one_spelling
 from kvql_server.sql.expressions.library.signatures import TIME
+from kvql_server.sql.expressions.library.types.base import Conversion
 from kvql_server.sql.expressions.trees import Node, Slot
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
 
+_CONVERTED: Final = "UTC"
+"""The spelling of times that have been converted for a comparison."""
 
-def for_comparison(builder: Builder, operands: Sequence[Item], *, is_ordered: bool) -> list[Item]:
+
+def for_comparison(builder: Builder, operands: Sequence[Item]) -> list[Item]:
     """Return the operands of a comparison. They are compared as texts unless all of them are times."""
-    column = next(item for item in operands if item.type.has_written_times)
-    assert column.type.times is not None
-    form = TimeForm(*column.type.times)
-    are_times = all(_is_time(builder, item, form, is_ordered=is_ordered) for item in operands if item is not column)
-    convert = partial(_in_utc, builder) if are_times else _as_text
-    return [convert(item) if item.type.has_written_times else item for item in operands]
+    if not _are_times(builder, operands):
+        return [_as_text(item) if item.type.has_written_times else item for item in operands]
+    return [_in_utc(builder, item) for item in operands]
 
 
-def _is_time(builder: Builder, item: Item, form: TimeForm, *, is_ordered: bool) -> bool:
-    if item.type.times is not None:  # an equality may look up the cells of the other column as they are
-        return is_ordered or (item.type.times[0] == DATE and not item.type.has_written_times)
-    if item.known is not None and is_text_constant(item, form.kind):
+def for_subquery(builder: Builder, values: Sequence[Item], subquery: Item) -> tuple[list[Item], Item]:
+    """Return the operands of IN, ANY or ALL, with the subquery's times converted as ``for_comparison`` would."""
+    is_row = len(values) > 1  # rows are hashed as a whole, so a text must become the timestamp that it stands for
+    conversions: list[Conversion | None] = []
+    operands = []
+    columns = []
+    for value, column in zip(values, subquery.rows, strict=True):
+        conversion = None
+        is_unlike = need_one_spelling([column.type, value.type])
+        if is_row and value.type.times and column.type.only is Type.TIMESTAMP:
+            value = replace(own_order.applied(builder, _to_timestamp(value), value), type=exactly(Type.TIMESTAMP))
+        elif is_row and column.type.times and value.type.only is Type.TIMESTAMP:
+            conversion = _to_timestamp(column)
+            column = replace(column, type=exactly(Type.TIMESTAMP))
+        elif column.type.times and is_unlike and _are_times(builder, [column, value]):
+            conversion = FileTimes(column.type.times[1]).sort_key
+            column = _as_converted(column)
+        conversions.append(conversion)
+        operands.append(value)
+        columns.append(column)
+    if not any(conversions):
+        return operands, subquery
+    builder.needs_rows = True
+    code = f"{subquery.code}.converted({builder.bind(tuple(conversions))})"
+    return operands, replace(subquery, code=code, rows=columns)
+
+
+def _to_timestamp(item: Item) -> Conversion:
+    assert item.type.times is not None
+    return FileTimes(item.type.times[1]).as_timestamp
+
+
+def _are_times(builder: Builder, operands: Sequence[Item]) -> bool:
+    form = next(TimeForm(*item.type.times) for item in operands if item.type.times)
+    return all(_is_time(builder, item, form) for item in operands)
+
+
+def _is_time(builder: Builder, item: Item, form: TimeForm) -> bool:
+    if item.type.times is None and item.known is not None and is_text_constant(item, form.kind):
         return builder.constants.derive(partial(_names_time, form=form), item.known).value
-    return item.types <= {Type.TIMESTAMP}
+    return item.type.is_time or not item.types
 
 
 def _names_time(text: str, *, form: TimeForm) -> bool:
@@ -49,10 +86,16 @@ def _names_time(text: str, *, form: TimeForm) -> bool:
 
 
 def _in_utc(builder: Builder, item: Item) -> Item:
+    if item.type.times is None or item.type.times[2] == _CONVERTED:
+        return item
+    return _as_converted(own_order.applied(builder, FileTimes(item.type.times[1]).sort_key, item))
+
+
+def _as_converted(item: Item) -> Item:
     assert item.type.times is not None
     kind, order, _ = item.type.times
-    converted = own_order.applied(builder, FileTimes(order).sort_key, item)
-    return replace(converted, type=replace(item.type, times=(kind, order, "UTC")))
+    times = (FULL_CLOCK if item.type.clock_format else kind, order, _CONVERTED)
+    return replace(item, type=replace(item.type, times=times))
 
 
 def _as_text(item: Item) -> Item:

@@ -19,7 +19,7 @@ from kvql_server.sql.expressions.library.types.base import Conversion, DataType
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
-    from kvql_server.sql.expressions.trees import Node, Nodes, Slot
+    from kvql_server.sql.expressions.trees import Node, Nodes
 
 
 def ordered_type(operand: OperandType, rules: Rules = OWN) -> DataType | None:
@@ -39,12 +39,13 @@ def sortable(operand: OperandType, rules: Rules = OWN) -> Conversion | None:
     return None if record is None else record.sortable
 
 
-def in_utc(nodes: Nodes, slot: Slot) -> Node:
+def in_utc(nodes: Nodes, node: Node, operand: OperandType) -> Node:
     """Return a file's times as texts that are equal for equal times. Sortable forms differ if the spellings do."""
+    if operand.times is None:
+        return node
     from kvql_server.sql.expressions.library.file_times import FileTimes
 
-    assert slot.type.times is not None
-    return nodes.converted(slot, FileTimes(slot.type.times[1]).sort_key, "in_utc")
+    return nodes.converted(node, FileTimes(operand.times[1]).sort_key, "in_utc")
 
 
 def _among(builder: Builder, items: Sequence[Item]) -> DataType | None:

@@ -57,6 +57,10 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         if len(among.rows) != len(values):
             more = "many" if len(among.rows) > len(values) else "few"
             raise errors.error(errors.SYNTAX, f"subquery has too {more} columns")
+        if any(one.type.times for one in (*values, *among.rows)):
+            from kvql_server.sql.expressions.file_times import for_subquery
+
+            values, among = for_subquery(builder, values, among)
         if is_membership:
             return _membership(builder, values, comparands.rows_beside(builder, among, values), every)
         # the smallest and the largest value of each type decide about all others

@@ -324,9 +324,10 @@ class Nodes:
         """Return ``node::name``."""
         return self.operator(pb.OP_CAST, [node], name)
 
-    def converted(self, slot: Slot, convert: Callable[[Any], Any], name: str) -> Node:
-        """Return the values of a slot in another form, but with the same type. ``name`` stands for the function."""
-        return self.made(Node(pb.Step(op=pb.OP_CALL, arity=1), [self.of_slot(slot)], name=name, value=convert))
+    def converted(self, values: Slot | Node, convert: Callable[[Any], Any], name: str) -> Node:
+        """Return some values in another form, but with the same type. ``name`` stands for the function."""
+        operand = self.of_slot(values) if isinstance(values, Slot) else values
+        return self.made(Node(pb.Step(op=pb.OP_CALL, arity=1), [operand], name=name, value=convert))
 
     def constant(self, value: Any) -> Node:
         return self.made(Node(pb.Step(op=pb.OP_CONSTANT), value=value))

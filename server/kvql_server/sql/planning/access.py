@@ -23,6 +23,7 @@ from kvql_server.sql.expressions.index_predicates import Condition
 from kvql_server.sql.expressions.index_terms import sortable_terms
 from kvql_server.sql.expressions.indexable_columns import compare_as_stored
 from kvql_server.sql.expressions.library import implicit
+from kvql_server.sql.expressions.library.operand_types import need_one_spelling
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.partial_indexes import with_all_constants
 from kvql_server.sql.expressions.scope import Found, type_of_field
@@ -430,6 +431,8 @@ def _needs_no_cast(scan: Scan, column: Node, subquery: Subquery) -> bool:
     if field is None or len(subquery.columns) != 1:
         return True
     if implicit.item_form(subquery.columns[0].type, field.type):
+        return False
+    if field.type.is_time and need_one_spelling([field.type, subquery.columns[0].type]):
         return False
     return not implicit.differ(field.type, subquery.columns[0].type, scan.context.builder.rules)
 

@@ -26,6 +26,7 @@ from kvql.values import Type
 from kvql_server.catalog.records import Index
 from kvql_server.sql.expressions import binder, doubts, own_order, untyped
 from kvql_server.sql.expressions.library import casts
+from kvql_server.sql.expressions.library.operand_types import need_one_spelling
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, of_slot, terms_of, walk
 from kvql_server.sql.expressions.typed_tree import Bindings
@@ -222,14 +223,17 @@ class Joiner:
 
     def _in_one_spelling(self, condition: Node) -> Node:
         """Convert a file's times that must equal other times, because a join hashes the values."""
-        slots = [side.reference.slot for side in condition.children if side.reference and not side.reference.found.path]
-        if condition.op != pb.OP_EQ or len(slots) != 2 or not any(slot.type.has_written_times for slot in slots):
+        if condition.op != pb.OP_EQ or not any(slot.type.times for slot in condition.slots):
             return condition
-        if not all(slot.type.times or slot.type.only is Type.TIMESTAMP for slot in slots):
+        if condition.contains & SUBQUERY or not all(side.slots for side in condition.children):
+            return condition
+        bindings = self._check(condition)
+        types = [bindings[side].item.type for side in condition.children]
+        if not need_one_spelling(types) or not all(one.is_time for one in types):
             return condition
         nodes = self._context.nodes
-        sides = [own_order.in_utc(nodes, slot) if slot.type.times else nodes.of_slot(slot) for slot in slots]
-        return nodes.operator(pb.OP_EQ, sides)
+        sides = [own_order.in_utc(nodes, side, one) for side, one in zip(condition.children, types, strict=True)]
+        return nodes.operator(pb.OP_EQ, sides, condition.step.flags)
 
     def _pushed_down(self, units: Sequence[Unit], conditions: Sequence[Node]) -> list[Node]:
         """Give each source the conditions on it alone, and return the others."""

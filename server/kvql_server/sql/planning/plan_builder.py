@@ -203,7 +203,7 @@ class Flow:
         if nulls_first is None:
             nulls_first = self._puts_nulls_first(slot, descending=descending)
         key = (
-            self.slots([own_order.in_utc(self.context.nodes, slot)])[0]
+            self.slots([own_order.in_utc(self.context.nodes, self.context.nodes.of_slot(slot), slot.type)])[0]
             if slot.type.has_written_times
             else self.sortable(*self.hashable([slot]))
         )

@@ -8,6 +8,7 @@ from typing import Any
 from kvql.values import date_texts
 from kvql.values.sql_types import named
 from kvql_server.sql.expressions.library.environment import OWN
+from kvql_server.sql.expressions.library.operand_coercion import time_in
 from kvql_server.sql.expressions.library.types.base import Ordered
 
 
@@ -29,6 +30,9 @@ class FileTimes(Ordered):
     def as_iso(self, value: Any) -> Any:
         """Return a cell in ISO 8601, with its offset."""
         return _as_iso(value, self._order, False) if type(value) is str else value
+
+    def as_timestamp(self, value: Any) -> Any:
+        return (time_in(self.as_iso(value)) or value) if type(value) is str else value
 
     def as_day(self, value: Any) -> Any:
         return (date_texts.day_of(value, self._order) or value) if type(value) is str else value

@@ -18,6 +18,7 @@ from kvql.values.sql_types import BY_OID, OF_STORED, SQL_TYPES, SqlType
 from kvql_server.sql.expressions.library.types import class_of
 
 FRACTIONS: Final = frozenset({Type.DECIMAL, Type.FLOAT})
+FULL_CLOCK: Final = "HH:MM:SS"
 
 
 class Origin(IntEnum):
@@ -118,6 +119,18 @@ class OperandType:
     def has_written_times(self) -> bool:
         """Whether the texts are a file's times that must be converted before they are compared or sorted."""
         return self.times is not None and self.times[2] == TIMES_AS_WRITTEN
+
+    @property
+    def clock_format(self) -> str:
+        """The format, such as ``HH:MM``, if the values are times of day. Otherwise an empty string."""
+        if self.times is not None:
+            return self.times[0] if self.times[0].startswith("H") else ""
+        return FULL_CLOCK if self.declared is not None and self.declared.name == "time" else ""
+
+    @property
+    def is_time(self) -> bool:
+        """Whether the values are dates, timestamps or times of day, either by their type or in a file."""
+        return self.times is not None or self.only is Type.TIMESTAMP or bool(self.clock_format)
 
     @property
     def only(self) -> Type | None:
@@ -229,6 +242,15 @@ def common(each: Iterable[OperandType]) -> SqlType | None:
     if len({sql.category for sql in known}) == 1 and all(class_of(sql).width for sql in known):
         return max(known, key=lambda sql: class_of(sql).width).sized(())
     return None
+
+
+def need_one_spelling(types: Sequence[OperandType]) -> bool:
+    """Return whether a file's times are among these operands, and must be converted before they can be compared."""
+    spellings = {one.times[2] for one in types if one.times}
+    if not spellings:
+        return False
+    clock_formats = {one.clock_format for one in types} - {""}
+    return TIMES_AS_WRITTEN in spellings or len(spellings) > 1 or len(clock_formats) > 1
 
 
 def united(each: Iterable[OperandType]) -> OperandType:

@@ -1,0 +1,62 @@
+"""Dates and times in a file match those of another file or a table, however they are spelled and compared."""
+
+import pytest
+
+pytestmark = pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
+
+# Each list spells the same two values in several ways. The first spelling is the one that a table gets.
+SPELLINGS = {
+    "date": ["2019-12-31|2020-01-15", "12/31/2019|1/15/2020", "31.12.2019|15.01.2020", "31 Dec 2019|15 Jan 2020"],
+    "timestamptz": [
+        "2019-12-31 09:00:00|2020-01-15 09:30:00",
+        "2019-12-31T09:00Z|2020-01-15T09:30Z",
+        "2019-12-31T10:00:00+01:00|2020-01-15T10:30:00+01:00",
+        "12/31/2019 9:00 AM|1/15/2020 9:30 AM",
+    ],
+    "time": ["09:00:00|09:30:00", "09:00|09:30", "9:00|9:30", "09:00|09:30:00", "9am|9:30am"],
+}
+PAIRS = [
+    (kind, left, right)
+    for kind, spellings in SPELLINGS.items()
+    for left in spellings
+    for right in [*spellings, "PRIMARY KEY", "NOT NULL"]
+]
+QUERIES = {
+    "SELECT a.n * 10 + b.n FROM {a} a JOIN {b} b ON a.c = b.c": [0, 11],
+    "SELECT a.n * 10 + b.n FROM {a} a LEFT JOIN {b} b USING (c)": [0, 11],
+    "SELECT a.n * 10 + b.n FROM {a} a JOIN {b} b ON a.c IS NOT DISTINCT FROM b.c": [0, 11],
+    "SELECT a.n * 10 + b.n FROM {a} a JOIN {b} b ON coalesce(a.c, a.c) = coalesce(b.c, b.c)": [0, 11],
+    "SELECT a.n * 10 + b.n FROM {a} a JOIN {b} b ON a.c <> b.c": [1, 10],
+    "SELECT a.n * 10 + b.n FROM {a} a JOIN {b} b ON a.c >= b.c": [0, 10, 11],
+    "SELECT n FROM {a} WHERE c IN (SELECT c FROM {b} WHERE n = 1)": [1],
+    "SELECT n FROM {a} WHERE c NOT IN (SELECT c FROM {b} WHERE n = 1)": [0],
+    "SELECT n FROM {a} WHERE (n, c) IN (SELECT n, c FROM {b})": [0, 1],
+    "SELECT n FROM {a} WHERE c > ANY (SELECT c FROM {b})": [1],
+    "SELECT n FROM {a} WHERE c <= ALL (SELECT c FROM {b})": [0],
+    "SELECT n FROM {a} WHERE c = (SELECT max(c) FROM {b})": [1],
+    "SELECT n FROM {a} a WHERE NOT EXISTS (SELECT 1 FROM {b} b WHERE a.c = b.c AND b.n = 1)": [0],
+}
+
+
+@pytest.mark.parametrize(("kind", "left", "right"), PAIRS)
+def test_equal_times_match(load, kind, left, right):
+    for name, cells in {"a.csv": left, "b.csv": right}.items():
+        (load.folder / name).write_text("n,c\n" + "".join(f"{n},{cell}\n" for n, cell in enumerate(cells.split("|"))))
+    other = "'b.csv'"
+    if right not in SPELLINGS[kind]:
+        other = "t"
+        load.con.execute(f"CREATE TABLE t (n integer, c {kind} {right})")
+        load.con.executemany("INSERT INTO t VALUES (?, ?)", enumerate(SPELLINGS[kind][0].split("|")))
+
+    def answers(a, b):
+        return {query: sorted(n for (n,) in load.con.execute(query.format(a=a, b=b))) for query in QUERIES}
+
+    assert answers("'a.csv'", other) == QUERIES
+    if other == "t":
+        assert answers(other, "'a.csv'") == QUERIES
+
+
+def test_a_constant_is_found_among_the_dates_of_a_subquery(load):
+    (load.folder / "a.csv").write_text("c\n12/31/2019\n1/15/2020\n")
+    for constant in ("'2020-01-15'", "DATE '2020-01-15'", "'1/15/2020'"):
+        assert load.con.execute(f"SELECT {constant} IN (SELECT c FROM 'a.csv')").fetchall() == [(True,)]
