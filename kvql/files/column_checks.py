@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files import formats
-from kvql.files.column_flow import ColumnFlow, Columns, FileColumn, Output, Ranking, Relation, Stored, Use
+from kvql.files.column_flow import ColumnFlow, Columns, Comparand, FileColumn, Output, Ranking, Relation, Stored, Use
 from kvql.files.description import Description
 from kvql.files.hints import add_option, join_hints
 from kvql.files.host import Session
 from kvql.files.reading import DataFile
+from kvql.files.types.date_doubts import dotted_months
 from kvql.files.undecided import Undecided, refusal
 from kvql.language.names import short, sql_path
 from kvql.node import Node, changed
@@ -130,41 +131,65 @@ class ColumnChecks:
         undecided = Undecided(".".join(mixture.path), mixture.cause, hint)
         raise self._located(column.source, refusal([undecided], use.value))
 
+    def _is_plain_text(self, column: FileColumn) -> bool:
+        """Return whether a column is compared as strings, although the user hasn't asked for that."""
+        name = ".".join([column.name, *column.path])
+        is_text = self._any(column, _is_inferred_text) or self._may_have_strings(column)
+        is_converted = self._any(column, lambda file, _: name in file.times)
+        return is_text and not is_converted and not self._any(column, _keeps_strings)
+
     def _refuse_text_order(self, column: FileColumn, ranking: Ranking) -> None:
         """Raise an error if a statement depends on the alphabetical order of strings that are dates or numbers."""
         path = [column.name, *column.path]
         name = ".".join(path)
-        is_text = self._any(column, _is_inferred_text) or self._may_have_strings(column)
-        is_converted = self._any(column, lambda file, _: name in file.times)
         if self._any(column, _has_clocks_with_seconds):
             self._refuse_mixed_clocks(column, ranking)
-        if not is_text or is_converted or self._any(column, _keeps_strings):
+        if self._any(column, _has_periods):
+            self._refuse_word_among_periods(column, ranking)
+        if not self._is_plain_text(column):
             return
         from kvql.files import json_numbers, text_order  # most statements don't have to load them
 
         sample = self._sample(column)
-        as_text = f"; to read them as strings, use {sql_path(path)}::text"
+        as_text = _as_text_hint(column)
         if patterns := text_order.date_formats(sample):
             is_comparable = text_order.digit_pattern(sample[0]).startswith(text_order.digit_pattern(ranking.bound))
+            is_comparable = is_comparable and not self._has_markers(column)
             if is_comparable and text_order.dates_sort_as_text(patterns[0], self._cells(column)):
                 return
-            if column.path:
-                choices = [f"use try_strptime({sql_path(path)}, {quote(pattern)})" for pattern in patterns]
-            else:
-                choices = [add_option("date_format", pattern, name) for pattern in patterns]
-            cause = f"cells such as {shorten(sample[0])} look like dates in an unknown format"
-            hint = "to convert them, " + join_hints(choices, " or ") + as_text
+            self._refuse_unknown_dates(column, patterns, ranking.use)
         elif json_numbers.is_name_of_code(path[-1]):
             return
-        elif (found := self._quantities(column)) and not found.sorts_as_text:
+        elif (found := self._quantities(column)) and (not found.sorts_as_text or self._has_markers(column)):
             cause = f"cells such as {shorten(found.example)} would be sorted alphabetically, and not by their numbers"
             hint = found.hint(sql_path(path)) + as_text
         elif self._any(column, _is_inferred_text) and (padded := text_order.padded_number(self._cells(column))):
             cause = f"{shorten(padded)} has a leading zero, so its numbers would be sorted alphabetically"
             hint = "if they are all numbers, " + add_option("types", "integer", name) + as_text
+        elif text_order.word_among_numbers(sample) and (word := text_order.word_among_numbers(self._cells(column))):
+            cause = f"{shorten(word)} is not a number, so the numbers would be sorted alphabetically"
+            hint = f"to treat such cells as NULL, use TRY_CAST({sql_path(path)} AS numeric)" + as_text
         else:
             return
         raise self._located(column.source, refusal([Undecided(name, cause, hint)], ranking.use.value))
+
+    def _refuse_unknown_dates(self, column: FileColumn, patterns: Sequence[str], use: Use) -> NoReturn:
+        path = [column.name, *column.path]
+        name = ".".join(path)
+        if column.path:
+            choices = [f"use try_strptime({sql_path(path)}, {quote(pattern)})" for pattern in patterns]
+        else:
+            choices = [add_option("date_format", pattern, name) for pattern in patterns]
+        cause = f"cells such as {shorten(self._sample(column)[0])} look like dates in an unknown format"
+        hint = "to convert them, " + join_hints(choices, " or ") + _as_text_hint(column)
+        raise self._located(column.source, refusal([Undecided(name, cause, hint)], use.value))
+
+    def _refuse_word_among_periods(self, column: FileColumn, ranking: Ranking) -> None:
+        word = next((cell for cell in self._cells(column) if not any(map(str.isdigit, cell))), None)
+        if word is not None:
+            hint = "if it means NULL, " + add_option("null", word, column.name) + _as_text_hint(column)
+            undecided = Undecided(column.name, f"{shorten(word)} is not a month or a quarter", hint)
+            raise self._located(column.source, refusal([undecided], ranking.use.value))
 
     def _refuse_mixed_clocks(self, column: FileColumn, ranking: Ranking) -> None:
         from kvql.files.text_order import mixed_clocks
@@ -176,9 +201,29 @@ class ColumnChecks:
             hint += f"; to read them as hours and minutes, use TRY_CAST({name} AS interval)"
             raise self._located(column.source, refusal([Undecided(column.name, cause, hint)], ranking.use.value))
 
+    def _refuse_text_as_date(self, column: FileColumn, bound: str) -> None:
+        """Raise an error if a column is compared with a date, but none of its strings is spelled like that date."""
+        if not self._is_plain_text(column):
+            return
+        from kvql.files import text_order
+
+        start = text_order.digit_pattern(bound)[: len("YYYY-")]
+        sample = self._sample(column)
+        if not sample or any(text_order.digit_pattern(cell[: len(start)]) == start for cell in self._cells(column)):
+            return
+        if patterns := text_order.date_formats(sample):
+            self._refuse_unknown_dates(column, patterns, Use.COMPARE)
+        is_range = any(column in one.columns for one in self._flow.ranges)
+        if is_range and not all(map(date_texts.is_iso_prefix, sample)):
+            name = ".".join([column.name, *column.path])
+            message = f"column {short(name)} has strings such as {shorten(sample[0])}, "
+            message += f"but is compared with the date {shorten(bound)}"
+            hint = "if they are dates, convert them with try_strptime" + _as_text_hint(column)
+            raise self._located(column.source, errors.error(errors.TYPE_MISMATCH, message, hint=hint))
+
     def _refuse_number_as_date(self, column: FileColumn, bound: str) -> None:
         """Raise an error if a column of numbers such as 20260115 is compared with a date, which no row would match."""
-        if date_texts.day_of(bound) and self._any(column, lambda file, name: file.types.get(name) == "integer"):
+        if self._any(column, lambda file, name: file.types.get(name) == "integer"):
             message = f"column {short(column.name)} has numbers, but is compared with the date {shorten(bound)}"
             hint = "compare it with a number instead"
             if self._any(column, lambda file, _: file.format in _INFERRED):
@@ -197,6 +242,13 @@ class ColumnChecks:
         from kvql.files.fields import cells_of
 
         return cells_of(self._files[column.source], (column.name, *column.path))
+
+    def _has_markers(self, column: FileColumn) -> bool:
+        """Return whether a column of strings has a marker such as ``NA``, which would sort among the values."""
+        from kvql.files.fields import MARKERS, strings_of
+
+        strings = map(str.strip, strings_of(self._files[column.source], (column.name, *column.path)))
+        return not (MARKERS - {""}).isdisjoint(strings)
 
     def _unsafe_use(self, column: FileColumn, undecided: Undecided) -> Use | None:
         harmless = (Use.TEXT, Use.NULL_TEST if undecided.is_spelling else Use.CAST)
@@ -262,13 +314,29 @@ class ColumnChecks:
         wrappers: dict[int, _Wrapper] = {key: partial(_cast, kind) for key, kind in types.items()}
         for ranking in (*flow.rankings, *flow.ranges):
             columns = () if ranking.is_sum or id(ranking.operand) in types else ranking.columns
-            for column in columns:
-                self._refuse_number_as_date(column, ranking.bound)
             if markers := {marker for column in columns for marker in self._markers_among_dates(column, ranking)}:
                 wrappers[id(ranking.operand)] = partial(_without_markers, markers)
             for column in columns:
                 self._refuse_text_order(column, ranking)
+        dates: dict[FileColumn, str] = {}
+        for constant in flow.constants:
+            if date_texts.day_of(constant.text):
+                dates |= dict.fromkeys(constant.columns, constant.text)
+            elif iso := self._in_given_format(constant):
+                wrappers[id(constant.node)] = partial(_literal, iso)
+        for column, bound in dates.items():
+            self._refuse_number_as_date(column, bound)
+            self._refuse_text_as_date(column, bound)
         return _wrapped(statement, wrappers) if wrappers else statement
+
+    def _in_given_format(self, constant: Comparand) -> str | None:
+        """Convert a constant such as ``'12.2019'`` if the option ``date_format`` has converted its column."""
+        for column in constant.columns:
+            for file in self._files[column.source]:
+                convert = date_texts.converter(file.options.for_column(column.name).date_format or "")
+                if convert is not None and column.name in file.times and not column.path:
+                    return convert(constant.text)
+        return None
 
     def _may_have_strings(self, column: FileColumn) -> bool:
         """Return whether a column may have strings that KVQL keeps as they are, whatever they contain."""
@@ -318,6 +386,8 @@ class ColumnChecks:
             mixture = self._mixture(column)
             if not mixture.has_numbers_as_strings or (mixture.is_sorted_correctly and not ranking.is_sum):
                 continue
+            if not (mixture.numbers or ranking.is_sum) and len(dotted_months(self._sample(column)) or ()) > 1:
+                self._refuse_unknown_dates(column, ["%m.%Y"], ranking.use)
             # Without any real numbers, the strings may be meant as text. A filter such as > '9' treats them that way.
             is_compared_as_text = any(one.bound and column in one.columns for one in self._flow.ranges)
             may_be_text = not (mixture.numbers or ranking.is_sum) and (is_compared_as_text or mixture.may_be_versions)
@@ -358,6 +428,10 @@ class ColumnChecks:
         return bool(words)
 
 
+def _as_text_hint(column: FileColumn) -> str:
+    return f"; to read them as strings, use {sql_path([column.name, *column.path])}::text"
+
+
 def _is_inferred_text(file: DataFile, name: str) -> bool:
     """Return whether KVQL itself has chosen to read a column as plain text, rather than the user or the format."""
     is_inferred = file.format in _INFERRED and file.options.type_of(name) is None
@@ -368,6 +442,10 @@ def _has_clocks_with_seconds(file: DataFile, name: str) -> bool:
     """Return whether KVQL itself has taken a column for times of day, some of which have seconds."""
     is_inferred = file.options.type_of(name) is None and file.options.for_column(name).date_format is None
     return is_inferred and name in file.times and file.times[name].kind.endswith(":SS")
+
+
+def _has_periods(file: DataFile, name: str) -> bool:
+    return file.format in _INFERRED and name in file.times and file.times[name].order == date_texts.PERIODS
 
 
 def _keeps_strings(file: DataFile, name: str) -> bool:
@@ -409,6 +487,10 @@ def _fields_of(session: Session, table: ast.Name | None) -> dict[str, str]:
 
 def _cast(kind: str, node: ast.Expression) -> ast.Expression:
     return ast.TryCast(node, ast.TypeName(kind), span=node.span)
+
+
+def _literal(text: str, node: ast.Expression) -> ast.Expression:
+    return ast.Literal(text, span=node.span)
 
 
 def _without_markers(markers: set[str], node: ast.Expression) -> ast.Expression:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Hashable, Iterable, Sequence
+from datetime import date
 from decimal import Decimal
 from enum import Enum
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -95,6 +96,14 @@ class Ranking(NamedTuple):
     """The string that the operand is compared with, if that is a constant."""
 
 
+class Comparand(NamedTuple):
+    """A constant string or date, and the columns that it is compared with."""
+
+    node: ast.Expression
+    text: str
+    columns: Columns
+
+
 Scope: TypeAlias = tuple[Sequence[Relation], ...]
 """The sources of a query, followed by those of the queries around it."""
 Resolver: TypeAlias = Callable[[ast.File | ast.Name | None], Relation | None]
@@ -104,9 +113,10 @@ Resolver: TypeAlias = Callable[[ast.File | ast.Name | None], Relation | None]
 class ColumnFlow:
     """The uses of the files' columns in one statement."""
 
-    def __init__(self, statement: Any, resolve: Resolver, is_boolean: Callable[[ast.Expression], bool]) -> None:
+    def __init__(self, statement: Any, resolve: Resolver, constant: Callable[[ast.Expression], object]) -> None:
+        """``constant`` returns the value of a literal or parameter, and None for any other expression."""
         self._resolve = resolve
-        self._is_boolean = is_boolean
+        self._constant = constant
         self._queries: dict[str, Sequence[Output]] = {}
         self.uses: dict[FileColumn, list[Use]] = {}
         self.stored: list[Stored] = []
@@ -123,7 +133,12 @@ class ColumnFlow:
         self.rankings: list[Ranking] = []
         self.ranges: list[Ranking] = []
         """The operands of comparisons such as ``<``, unless they are compared with a number."""
+        self.constants: list[Comparand] = []
+        """The strings and dates that columns are compared with."""
         self._statement(statement, ())
+
+    def _is_boolean(self, node: ast.Expression) -> bool:
+        return type(self._constant(node)) is bool
 
     def _use(self, columns: Iterable[FileColumn], use: Use) -> None:
         for column in columns:
@@ -303,10 +318,25 @@ class ColumnFlow:
 
     def _bounded(self, node: ast.Expression, other: ast.Expression, scope: Scope) -> Columns:
         columns = self._value(node, scope)
-        bound = other.value if isinstance(other, ast.Literal) and type(other.value) is str else ""
+        constant = self._constant(other)
+        bound = constant if type(constant) is str else ""
+        self._note_constant(columns, other)
         can_cast = not isinstance(node, ast.Row | ast.Array)
         self.ranges.append(Ranking(node if can_cast else None, columns, Use.COMPARE, bound=bound))
         return columns
+
+    def _compared(self, node: Any, others: Iterable[Any], scope: Scope) -> Columns:
+        columns = self._value(node, scope)
+        for other in others:
+            self._note_constant(columns, other)
+        return columns
+
+    def _note_constant(self, columns: Columns, other: ast.Expression) -> None:
+        """Note that some columns are compared with another operand, if that is a constant string or date."""
+        is_typed = isinstance(other, ast.Cast) and other.type.name.lower().startswith(("date", "timestamp"))
+        constant = self._constant(other.operand if isinstance(other, ast.Cast) and is_typed else other)
+        if isinstance(constant, str | date) and columns:
+            self.constants.append(Comparand(other, str(constant), columns))
 
     def _rank(self, node: ast.Expression | None, columns: Columns, use: Use, *, is_sum: bool = False) -> None:
         name = _name_of(node)
@@ -379,11 +409,11 @@ class ColumnFlow:
             case ast.Compare(_, other, operand) if self._is_boolean(other):
                 self._condition(operand, scope)
             case ast.Compare("=" | "<>" | "!=", operand, other) if _is_word(other):
-                self._operands(node, scope, Use.TEXT)
+                self._use(self._compared(operand, [other], scope), Use.TEXT)
             case ast.Compare("=" | "<>" | "!=", other, operand) if _is_word(other):
-                self._operands(node, scope, Use.TEXT)
+                self._use(self._compared(operand, [other], scope), Use.TEXT)
             case ast.In(operand, items) if items and all(map(_is_word, items)):
-                self._operands(node, scope, Use.TEXT)
+                self._use(self._compared(operand, items, scope), Use.TEXT)
             case ast.Compare(operator, operand, other) if _is_number(other):
                 self._number(operand, scope, Use.COMPARE, is_equality=operator == "=")
             case ast.Compare(operator, other, operand) if _is_number(other):
@@ -395,12 +425,13 @@ class ColumnFlow:
             case ast.Compare("<" | "<=" | ">" | ">=", left, right):
                 self._match(self._bounded(left, right, scope), self._bounded(right, left, scope))
             case ast.Between():
-                for operand in (node.operand, node.low, node.high):
-                    self._use(self._bounded(operand, node.low, scope), Use.COMPARE)
+                sides = [self._bounded(operand, node.low, scope) for operand in (node.operand, node.low, node.high)]
+                self._use(frozenset[FileColumn]().union(*sides), Use.COMPARE)
+                self._note_constant(sides[0], node.high)
             case ast.Compare(_, left, right) | ast.Quantified(_, left, right):
-                self._match(self._value(left, scope), self._value(right, scope))
+                self._match(self._compared(left, [right], scope), self._compared(right, [left], scope))
             case ast.In(operand, items):
-                self._match(self._value(operand, scope), self._values((*items, node.select), scope))
+                self._match(self._compared(operand, items, scope), self._values((*items, node.select), scope))
             case ast.Cast(_, kind) | ast.TryCast(_, kind):
                 self._operands(node, scope, Use.TEXT if kind.name.lower() in _TEXT_TYPES else Use.CAST)
             case ast.Like() | ast.Chain(rest=(("||", _), *_)):

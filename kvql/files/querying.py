@@ -212,8 +212,8 @@ class Files:
             opened = self._inputs[self._sources[id(node)]]
             return relation_of(self._sources[id(node)], _stem(opened.name).lower(), opened.rows.message.columns)
 
-        def is_boolean(node: ast.Expression) -> bool:
-            return type(self._given.get(node) if isinstance(node, ast.Param) else getattr(node, "value", None)) is bool
+        def constant(node: ast.Expression) -> object:
+            return self._given.get(node) if isinstance(node, ast.Param) else getattr(node, "value", None)
 
         def located(source: Any, error: Error) -> Error:
             return self._located(error, self._inputs[source].name, self._inputs[source].source)
@@ -223,7 +223,7 @@ class Files:
             for source, own in files.items():
                 if error := next(filter(None, [file.other_sheets for file in own]), None):
                     raise located(source, error)
-        checks = ColumnChecks(ColumnFlow(statement, resolve, is_boolean), files, self._host.session, located)
+        checks = ColumnChecks(ColumnFlow(statement, resolve, constant), files, self._host.session, located)
         for column, form in checks.find_parquet_dates().items():
             self._inputs[cast(ast.File, column.source)].rows.declare_times(column.name, *form)
         checks.refuse_undecided()

@@ -34,7 +34,8 @@ _is_part_of_name: Final = re.compile(rf"[._@][^\W\d]|-[A-Z]+$|(?:st|nd|rd|th) {_
 """Matches the text after the number in ``9-A``, ``1.jpg``, ``123@qq.com``, ``5th Ave`` and ``12 Main St``."""
 _is_multiplier: Final = re.compile("[kKMB]|bn|[mb]illion").fullmatch
 _is_clock: Final = re.compile(r"[0-9]+(?::[0-9]{2}){1,2}(?:\.[0-9]+)?").fullmatch
-_MORNING_HOUR: Final = 6
+_DAWN_HOUR: Final = 5
+_NOON_HOUR: Final = 12
 _DURATION: Final = ":"
 _MULTIPLIER: Final = "M"
 _INTERVAL: Final = "h m"
@@ -80,14 +81,15 @@ def _candidates(example: str) -> Iterator[str]:
         return
     if re.match("[0-9]{8}(?![0-9])", template):
         template = re.sub("[0-9]+", lambda run: _COMPACT_FIELDS.get(len(run[0]), run[0]), template)
-        yield re.sub("[0-9]{2}:[0-9]{2}(:[0-9]{2})?", lambda clock: "%H:%M" + ":%S" * bool(clock[1]), template)
+        template = re.sub("[0-9]{2}:[0-9]{2}(:[0-9]{2})?", lambda clock: "%H:%M" + ":%S" * bool(clock[1]), template)
+        yield from (template.replace("%Y%m%d", date) for date in ("%Y%m%d", "%d%m%Y", "%m%d%Y"))
         return
     template, count = re.subn("[0-9]+", "%{}", template)
     if re.search("%[bB]", template):
         dates = ["dY", "Yd", "dy", "Y"] + ["y"] * ("'" in template)
     else:
         # Without a name, three short numbers may be anything.
-        dates = ["dmY", "mdY", "Ymd", "Ym"] + ["dmy", "mdy"] * bool(re.search("%[aA]", template))
+        dates = ["dmY", "mdY", "Ymd", "Ym", "mY"] + ["dmy", "mdy"] * bool(re.search("%[aA]", template))
     for date in dates:
         clock = ("IMS" if "%p" in template else "HMS")[: max(0, count - len(date))]
         if len(date + clock) == count and len(clock) != 1 and not (clock and "d" not in date):
@@ -196,7 +198,8 @@ def mixed_clocks(cells: Iterable[str]) -> str | None:
     starts = {int(cell.partition(":")[0]) for cell in short}
     hours = {int(cell.partition(":")[0]) for cell in clocks.difference(short)}
     # Times of day are spread over the same hours, whether they have seconds or not. Durations stay near zero.
-    are_times_of_day = max(hours) >= _MORNING_HOUR and max(starts | hours) <= 24 and min(starts) <= max(hours)
+    has_late_hours = min(hours) >= _DAWN_HOUR or max(hours) >= _NOON_HOUR
+    are_times_of_day = has_late_hours and max(starts | hours) <= 24 and min(starts) <= max(hours)
     return None if are_times_of_day else max(short)
 
 
@@ -212,6 +215,16 @@ def padded_number(cells: Iterable[str]) -> str | None:
             padded.append(cell)
     are_codes = 2 * len(padded) > lengths.total() and len(set(map(len, padded))) > 1  # such as 01, 0101 and 010121
     return padded[0] if padded and len(lengths) > 1 and not are_codes else None
+
+
+def word_among_numbers(cells: Iterable[str]) -> str | None:
+    """Return a cell such as ``closed`` if most distinct cells are whole numbers of several lengths."""
+    distinct = set(cells)
+    words = {cell for cell in distinct if not cell.isdecimal()}
+    whole = distinct - words
+    are_codes = any(cell[0] == "0" != cell for cell in whole) or any(map(str.isdigit, "".join(words)))
+    are_mostly_numbers = len(whole) >= _SHARE_MIN * len(distinct) and len(set(map(len, whole))) > 1
+    return min(words, default=None) if are_mostly_numbers and not are_codes else None
 
 
 def _unit_of(suffix: str) -> str:

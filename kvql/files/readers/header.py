@@ -59,7 +59,7 @@ def _is_formatted(cell: str) -> bool:
 
 
 def may_lack_header(rows: Sequence[Row]) -> bool:
-    """Return whether a table of texts starts with a cell such as ``395 cases``, and most cells below it are alike."""
+    """Return whether a text-only table starts with a cell such as ``395 cases``, and most cells below are alike."""
     first, *below = rows
     if has_only_names(rows, len(first.cells)):
         return False

@@ -137,7 +137,7 @@ class Scanner:
         self.take("]")
 
     def item_texts(self) -> Iterator[tuple[None, int, str]]:
-        """Read the array that comes next. Yield each item as a row without a name: None, its line and its text."""
+        """Read the array that comes next. Yield ``(None, line, text)`` for each item, since items have no name."""
         for _ in self.items():
             yield None, self.line, self.value()
             # The objects and arrays that end within this chunk need none of the checks in ``value``.

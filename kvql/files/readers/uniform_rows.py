@@ -41,13 +41,13 @@ def columns_of(rows: Sequence[str]) -> dict[str, bytes] | None:
 
 
 def are_objects_with_keys(rows: Iterator[str], key_names: Collection[str]) -> bool:
-    """Return true if every row is certain to give a pair. ``key_names`` are the members that KEY uses.
+    """Return true if every row is certain to produce a pair. ``key_names`` are the members that KEY uses.
 
     False only means that the rows need a closer look.
     """
     try:
         first = next(rows, "")
-        # An object that only has "value" is unwrapped, which can fail. One more member rules that out.
+        # An object that only has "value" is unwrapped, which can fail. Requiring a second member rules that out.
         other = next((name for name in _decode_row(first) if name not in (KEY, VALUE, *key_names)), None)
         if other is None:
             return False

@@ -37,6 +37,7 @@ _is_identifier: Final = re.compile(r"[A-Z][-A-Z0-9./ ]*[0-9][A-Z]?|[0-9]+[AC-FH-
 _is_range: Final = re.compile(r"[0-9]+ ?(?:[-–]|to) ?[0-9]+").fullmatch
 _is_date: Final = re.compile(r"[0-9]{1,2}/[0-9]{1,2}/[0-9]{4}|[0-9]{4}-[0-9]{2}-[0-9]{2}").fullmatch
 _is_abbreviated: Final = re.compile(r"(?:[$€£][0-9]+(?:\.[0-9]+)?|[0-9]+\.[0-9]+) ?(?:[kKMB]|bn|[mb]illion)").fullmatch
+_has_cell_without_digits: Final = re.compile(r"\n[^0-9\n]+\n").search
 _has_four_digits: Final = re.compile("[0-9]{4}").search
 _BY_DIGITS: Final = re.compile(r"\s*[\[{]|.*[0-9][eE][-+]?[0-9]{3}").match
 """Matches the shapes of JSON and long exponents, whose cells can be of several sorts."""
@@ -112,7 +113,7 @@ class Counts:
     measured: set[Spelling | None] = field(default_factory=set)
     """The spellings of the numbers in these cells."""
     months: set[int] | None = field(default_factory=set)
-    """The months, as long as every cell is like ``12.2019``."""
+    """The months seen so far, or None once a cell doesn't look like ``12.2019``."""
     has_single_digits: bool = False
     has_several_digits: bool = False
     """Whether any number is more than a single digit."""
@@ -168,9 +169,10 @@ class Counts:
     def example(self, sorts: Iterable[Hashable]) -> Example:
         return min([self.examples[sort] for sort in sorts if sort in self.examples])
 
-    def look_at(self, block: Block, at: int, file: str, *, is_sheet: bool) -> None:
+    def look_at(self, block: Block, at: int, file: str, *, is_sheet: bool, may_be_times: bool) -> None:
         """Count the cells of the column ``at``. ``file`` names the file in examples, if there are several."""
-        if not self.is_surely_text:
+        # Dates count as text here. But a marker such as NA is NULL among them, however late it comes.
+        if not self.is_surely_text or (may_be_times and _has_cell_without_digits("\n" + block.joined(at))):
             self._count(block, at, file)
             if is_sheet:
                 self._look_for_stored_texts(block, at)
@@ -209,10 +211,11 @@ class Counts:
             self._find_odd_cells(block, at, cells)
 
     def _look_for_months(self, block: Block, at: int, shapes: Iterable[str]) -> None:
-        gaps = {"", *self.rules.nulls, *self.rules.markers}
+        gaps = {"", EMPTY_TEXT, *self.rules.nulls, *self.rules.markers}
         # The shapes rule out most columns, whose cells then don't have to be decoded.
-        may_be_months = all(shape in gaps or shape.rstrip()[-len(".2019") :][:1] == "." for shape in shapes)
-        months = dotted_months(cell for cell in block.column(at) if cell not in gaps) if may_be_months else None
+        may_be_months = all(shape in gaps or shape[-len(".2019") :][:1] == "." for shape in map(str.strip, shapes))
+        cells = map(str.strip, block.column(at) if may_be_months else ())
+        months = dotted_months(cell for cell in cells if cell not in gaps) if may_be_months else None
         self.months = None if months is None else months.union(self.months or ())
 
     def _count_text(self, cell: str, count: int) -> None:

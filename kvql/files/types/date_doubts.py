@@ -110,10 +110,10 @@ def unclear_spelling(cell: str) -> UnclearDates | None:
 
 
 def dotted_months(cells: Iterable[str]) -> set[int] | None:
-    """Return the months of cells such as ``12.2019``, which are also numbers. Return None if any cell differs."""
+    """Return the months of cells such as ``12.2019``, which are also numbers. Return None if any cell is not one."""
     months = set()
     for cell in cells:
-        found = _MONTH_DOT_YEAR.fullmatch(cell.strip())
+        found = _MONTH_DOT_YEAR.fullmatch(cell)
         if found is None:
             return None
         months.add(int(found[1]))

@@ -13,6 +13,7 @@ from kvql.files.column_notices import ColumnNotice
 from kvql.files.hints import add_option, also_with, clauses_in, join_hints, with_option
 from kvql.files.options import ALL_COLUMNS, AUTOMATIC, Options
 from kvql.files.pages import Findings
+from kvql.files.readers.blocks import EMPTY_TEXT
 from kvql.files.types import numbers
 from kvql.files.types.columns import Reading
 from kvql.files.types.counts import BOOLEAN, CONVERTED, JSON, MISSING, PLACEHOLDER, PLUS, TEXT, Counts, Example
@@ -106,8 +107,10 @@ class ColumnInference:
             return Reading(Type.BOOLEAN, self._missing())
         if sorts == {JSON} and not self._seen.of[MISSING]:
             return Reading(Type.JSON)
-        may_be_dates = self._seen.rules.options.date_format != "" and not self._findings.is_export
-        if may_be_dates and len(self._seen.months or ()) > 1:  # a rate such as 1.2019 varies only after the point
+        options = self._seen.rules.options
+        may_be_months = options.date_format != "" and options.decimal != "." and not self._findings.is_export
+        # Require several months, because rates such as 1.2019 differ only in their decimals.
+        if may_be_months and len(self._seen.months or ()) > 1:
             return self._of_dotted_months(sorts)
         may_be_times = 2 * self._seen.of[TEXT] > self._seen.count(sorts - {PLACEHOLDER}) and CONVERTED not in sorts
         if may_be_times and any(times := self._times.decide(self._name, is_alone=self._context.has_one_time)):
@@ -195,7 +198,8 @@ class ColumnInference:
         if times.notice:
             hint = times.hint or "to keep the original values, " + add_option("types", "text", self._name)
             self._note("unsorted" if times.is_doubtful else "date", times.notice, hint)
-        markers = frozenset[str]() if is_export or times.cause else self._missing()
+        blanks = {"", EMPTY_TEXT} if self._seen.has_empty_text else set()
+        markers = frozenset[str]() if is_export or times.cause else self._missing() | blanks
         return Reading(Type.TEXT, markers, date=times.convert)
 
     def _of_numbers(self, mark: str | None) -> Reading:

@@ -78,7 +78,8 @@ class Survey:
         for at, seen in enumerate(self._counts):
             if may_have_empty_quotes and not seen.has_empty_quotes:
                 seen.has_empty_quotes = EMPTY_TEXT in block.joined(at)
-            seen.look_at(block, at, self._file, is_sheet=not self._delimiter)
+            may_be_times = self._times[at].may_be_times
+            seen.look_at(block, at, self._file, is_sheet=not self._delimiter, may_be_times=may_be_times)
             if TEXT in seen.examples and seen.rules.options.date_format != "":
                 self._times[at].look_at(block, at)
 

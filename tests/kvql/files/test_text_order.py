@@ -138,7 +138,7 @@ def test_one_leading_zero_does_not_make_numbers_sort_as_text(load):
 @pytest.mark.parametrize(
     "cells",
     ["45m|2h 5m|9h 30m|15h 1m", "50 mins|1 hr 5 mins|2 hrs", "59.123|1:02.100|1:10.000", "9:10|48:10|1:02:00|2:05:03",
-     "0:45|3:05|1:02:00", "00:45|03:05|01:02:00",
+     "0:45|3:05|1:02:00", "00:45|03:05|01:02:00", "0:45|12:30|1:02:00|6:10:00",
      "18:10|21:05|01:02:00", "-69:45:22|-05:10:52.8|+05:19:56.0|+70:43:12", "5'9|5'11|6'|6'2", "%9,4|%12,5|%100"],
 )  # fmt: skip
 def test_the_hint_sorts_values_with_several_units(load, write, cells):
@@ -148,7 +148,9 @@ def test_the_hint_sorts_values_with_several_units(load, write, cells):
     assert values(load, f"SELECT n FROM {source} ORDER BY {expression}") == list(range(len(cells)))
 
 
-@pytest.mark.parametrize("cells", ["09:05|11:02:30|12:10", "1h 05m|2h 10m", "01|0101|010121|02"])
+@pytest.mark.parametrize(
+    "cells", ["09:05|11:02:30|12:10", "05:30|05:45:30|23:10", "1h 05m|2h 10m", "01|0101|010121|02"]
+)
 def test_times_and_codes_that_are_in_order_as_strings_need_no_cast(load, write, cells):
     cells = cells.split("|")
     assert values(load, f"SELECT n FROM {write(cells)} ORDER BY c") == list(range(len(cells)))
@@ -163,12 +165,71 @@ def test_a_time_is_the_same_with_and_without_seconds(load, write, cells, time):
     assert values(load, f"SELECT c FROM {source} WHERE c > '{time}' ORDER BY c") == cells.split("|")[2:]
 
 
-@pytest.mark.parametrize("cells", ["12.2019|1.2020|10.2020", "12.2019|01.2020|10.2020"])
-def test_months_with_a_dot_are_not_sorted_as_numbers(load, cells):
-    rows = [f"{n},{cell}\n" for n, cell in enumerate(cells.split("|"))]
-    (load.folder / "a.csv").write_text("n,c\n" + "".join(rows) + "3,\n")
-    source = re.search(r"write ('a.\w+' WITH \(.*?\))", hint_for(load, "FROM 'a.csv' ORDER BY c"))[1]
-    assert values(load, f"SELECT n FROM {source} ORDER BY c") == [0, 1, 2, 3]
+def source_in(hint):
+    return re.search(r"write ('a.\w+' WITH \(.*?\))", hint)[1]
+
+
+@pytest.mark.parametrize(
+    "cells",
+    ["12.2019|1.2020|10.2020", "12.2019|01.2020|10.2020", "12312019|01152020|10132020",
+     "Tue 12/31/2019|Wed 01/15/2020|Tue 10/13/2020"],
+)  # fmt: skip
+def test_after_the_hint_a_constant_can_be_written_like_the_cells(load, write, cells):
+    cells = cells.split("|")
+    source = source_in(hint_for(load, f"FROM {write(cells)} ORDER BY c"))
+    expected = {
+        "IS NOT NULL": [0, 1, 2],
+        f"= '{cells[0]}'": [0],
+        f"> '{cells[1]}'": [2],
+        f"IN ('{cells[0]}', '{cells[2]}')": [0, 2],
+        f"BETWEEN '{cells[0]}' AND '{cells[1]}'": [0, 1],
+    }
+    assert {test: values(load, f"SELECT n FROM {source} WHERE c {test} ORDER BY c") for test in expected} == expected
+
+
+@pytest.mark.parametrize("gap", ["", '""', " ", " NA"])
+def test_a_gap_does_not_turn_months_into_numbers(load, gap):
+    (load.folder / "a.csv").write_text(f"n,c\n0,12.2019\n1,1.2020\n2,{gap}\n")
+    assert "MM.YYYY" in hint_for(load, "FROM 'a.csv' ORDER BY c")
+    assert values(load, "SELECT n FROM 'a.csv' WITH (decimal = '.') ORDER BY c") == [1, 0, 2]
+
+
+@pytest.mark.parametrize(
+    "condition", ["c >= '2004-01-01'", "c >= DATE '2004-01-01'", "c = '2005-09-15'", "c IN ('2005-09-15')"]
+)
+@pytest.mark.parametrize("cells", ["08312001|09152005", "Fri 08/31/2001|Thu 09/15/2005"])
+def test_a_date_is_not_compared_with_dates_in_an_unknown_format(load, write, cells, condition):
+    source = source_in(hint_for(load, f"FROM {write(cells.split('|'))} WHERE {condition}"))
+    assert values(load, f"SELECT n FROM {source} WHERE {condition}") == [1]
+
+
+@pytest.mark.parametrize(("cells", "condition"), [("0831x01,0915x05", ">"), ("20010831,20050915", "=")])
+def test_a_date_parameter_is_not_compared_with_codes_or_numbers(load, cells, condition):
+    (load.folder / "a.csv").write_text("c\n" + cells.replace(",", "\n") + "\n")
+    with pytest.raises(kvql.Error, match="is compared with the date '2001-08-31'"):
+        load.con.execute(f"FROM 'a.csv' WHERE c {condition} ?", ["2001-08-31"])
+
+
+def test_text_can_be_searched_for_a_date(load, write):
+    assert values(load, f"SELECT n FROM {write(['soon', 'later', '2020-01-05'])} WHERE c = '2020-01-05'") == [2]
+    assert values(load, f"SELECT n FROM {write(['soon', 'in 2 days'])} WHERE c = '2020-01-05'") == []
+
+
+@pytest.mark.parametrize("rows", [3, 30_000])
+@pytest.mark.parametrize("gap", ["NA", "-", " ", '""'])
+@pytest.mark.parametrize("cell", ["2009-05-23", "2009-05-23 13:30:00", "23/05/2009", "2009-05", "09:05"])
+def test_a_gap_among_dates_is_null_however_late_it_comes(load, rows, gap, cell):
+    (load.folder / "a.csv").write_text("n,c\n" + f"1,{cell}\n" * rows + f"2,{gap}\n")
+    assert load.con.execute("SELECT min(c), max(c), count(c) FROM 'a.csv'").fetchall() == [(cell, cell, rows)]
+
+
+@pytest.mark.parametrize(
+    "cells",
+    ["2009-05|2009-06|2009-07|soon", "08312001|09152005|NA", "3 seasons|4 seasons|n/a", "1|2|3|9|10" + "|shut" * 9],
+)
+def test_a_word_is_not_the_highest_value(load, cells):
+    (load.folder / "a.csv").write_text("c\n" + cells.replace("|", "\n") + "\n")
+    assert "c::text" in hint_for(load, "SELECT max(c) FROM 'a.csv'")
 
 
 @pytest.mark.parametrize("cells", ["1.1998|1.2010|1.2045", "1.2020|2.2020|3.1415"])
