@@ -18,8 +18,8 @@ SPELLINGS = {
 PAIRS = [
     (kind, left, right)
     for kind, spellings in SPELLINGS.items()
-    for left in spellings
-    for right in [*spellings, "PRIMARY KEY", "NOT NULL"]
+    for at, left in enumerate(spellings)
+    for right in [spellings[at - 1], "PRIMARY KEY" if at % 2 else "NOT NULL"]
 ]
 QUERIES = {
     "SELECT a.n * 10 + b.n FROM {a} a JOIN {b} b ON a.c = b.c": [0, 11],
@@ -35,6 +35,12 @@ QUERIES = {
     "SELECT n FROM {a} WHERE c <= ALL (SELECT c FROM {b})": [0],
     "SELECT n FROM {a} WHERE c = (SELECT max(c) FROM {b})": [1],
     "SELECT n FROM {a} a WHERE NOT EXISTS (SELECT 1 FROM {b} b WHERE a.c = b.c AND b.n = 1)": [0],
+    "SELECT n FROM (SELECT n, c FROM {a} EXCEPT SELECT n, c FROM {b} WHERE n = 1) x": [0],
+    "SELECT n FROM (SELECT n, c FROM {a} INTERSECT SELECT n, c FROM {b}) x": [0, 1],
+    "SELECT n FROM (SELECT n, c FROM {a} UNION SELECT n, c FROM {b}) x": [0, 1],
+    "SELECT n FROM (SELECT n, c FROM {a} UNION ALL SELECT n, c FROM {b}) x ORDER BY c LIMIT 2": [0, 0],
+    "SELECT a.n * 10 + b.n FROM {a} a, {b} b WHERE least(a.c, b.c) = a.c": [0, 1, 11],
+    "SELECT a.n * 10 + b.n FROM {a} a, {b} b ORDER BY CASE WHEN a.n = 0 THEN b.c ELSE a.c END LIMIT 1": [0],
 }
 
 

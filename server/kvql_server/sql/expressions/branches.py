@@ -77,9 +77,18 @@ def _as_alternative(builder: Builder, item: Item, wanted: OperandType) -> Item:
     return replace(new, type=own, is_given=new.kind is str and may_be_text)
 
 
+def with_common_times(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:
+    """Convert the dates or times of a file if the other alternatives are times in another form."""
+    if not any(item.type.times for item in items):
+        return items
+    from kvql_server.sql.expressions.file_times import for_alternatives
+
+    return for_alternatives(builder, items)
+
+
 def prepared(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:
     """Return the alternatives of ``coalesce`` or CASE as they are computed."""
-    return comparands.in_days(builder, converted(builder, items))
+    return comparands.in_days(builder, converted(builder, with_common_times(builder, items)))
 
 
 def checked(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:

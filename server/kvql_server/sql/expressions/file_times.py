@@ -11,15 +11,22 @@ from kvql.language.names import short
 from kvql.result import Notice, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, date_texts
-from kvql.values.date_texts import MONTH, TIMESTAMP, TimeForm
-from kvql.values.sql_types import named
+from kvql.values.date_texts import DATE, MONTH, QUARTER, TIMESTAMP, TimeForm
+from kvql.values.sql_types import SqlType, named
 from kvql.values.texts import NULL_MARKERS
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.code_fragments import Item, is_text_constant
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.file_times import FileTimes
-from kvql_server.sql.expressions.library.operand_types import FULL_CLOCK, exactly, need_one_spelling
+from kvql_server.sql.expressions.library.operand_types import (
+    FULL_CLOCK,
+    OperandType,
+    Origin,
+    exactly,
+    need_one_spelling,
+    of_type,
+)
 from kvql_server.sql.expressions.library.signatures import TIME
 from kvql_server.sql.expressions.library.types.base import Conversion
 from kvql_server.sql.expressions.trees import Node, Slot
@@ -63,6 +70,37 @@ def for_subquery(builder: Builder, values: Sequence[Item], subquery: Item) -> tu
     builder.needs_rows = True
     code = f"{subquery.code}.converted({builder.bind(tuple(conversions))})"
     return operands, replace(subquery, code=code, rows=columns)
+
+
+def common_type(types: Sequence[OperandType]) -> SqlType | None:
+    """Return the type that a file's times need in order to share a column with other times, as in a UNION.
+
+    Return None if they all have one spelling, or if some of the values are not times.
+    """
+    types = [one for one in types if one.stored]
+    if len({one.times for one in types}) < 2 or not all(one.is_time for one in types):
+        return None
+    if any(one.clock_format for one in types):
+        return named("time") if all(one.clock_format for one in types) else None
+    kinds = {one.times[0] if one.times else one.sql and one.sql.name for one in types}
+    if kinds <= {DATE, MONTH, QUARTER}:
+        return named("date")
+    return named("timestamp" if any(one.origin is Origin.LOCAL for one in types) else "timestamptz")
+
+
+def for_alternatives(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:
+    """Return the alternatives of ``coalesce``, ``greatest`` or CASE, with a file's times in their common type."""
+    sql = common_type([item.type for item in items if not (item.is_given and item.kind is str)])
+    if sql is None:
+        return items
+
+    def converted(item: Item) -> Item:
+        assert item.type.times is not None
+        record = FileTimes(item.type.times[1])
+        convert = record.as_timestamp if sql.stored is Type.TIMESTAMP else record.sort_key
+        return replace(own_order.applied(builder, convert, item), type=of_type(sql))
+
+    return [converted(item) if item.type.times else item for item in items]
 
 
 def _to_timestamp(item: Item) -> Conversion:

@@ -169,7 +169,7 @@ def greatest(*values: Any) -> Any:
 
 
 def _extreme(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
-    met = branches.checked(builder, comparands.meet_all(builder, operands))
+    met = branches.checked(builder, comparands.meet_all(builder, branches.with_common_times(builder, operands)))
     choose = own_order.choosing(builder, builder.checked(function.call), met)
     code = untyped.extreme(builder, choose, met, comparands.arguments(builder, met))
     return branches.one_of(builder, code, deepest(met, 3), met)

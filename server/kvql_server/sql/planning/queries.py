@@ -286,13 +286,15 @@ class Planner:
             raise errors.error(errors.SYNTAX, f"each {word} query must have the same number of columns")
         sides: list[Side] = [(first.last, first.slots), (second.last, second.slots)]
         slots = [*first.slots, *second.slots]
+        if last is None and any(slot.type.times for slot in slots):
+            sides = _with_common_times(sides)
         is_untyped_recursion = last is not None and not self.context.rules_for(last.added).dialect.unifies_columns
         is_unified = self.context.dialect.unifies_columns and not is_untyped_recursion
         if is_unified or any(slot.type.has_labels for slot in slots):
             casts = casts_in_sides(self.context, sides, is_recursive=last is not None)
             sides = [_with_casts(side, types) for side, types in zip(sides, casts, strict=True)]
         elif source.kind != pb.Source.UNION:
-            types = casts_to_subtract(self.context, first.slots, second.slots)
+            types = casts_to_subtract(self.context, sides[0][1], sides[1][1])
             sides[1] = _with_casts(_only_finite(sides[1], types), types)
         if last is not None:
             recursion = Recursion(sides, last, is_distinct=not source.option)
@@ -338,6 +340,18 @@ def _only_finite(side: Side, types: Sequence[SqlType | None]) -> Side:
             is_finite = nodes.operator(pb.OP_LT, [size, nodes.constant(math.inf)])
             flow.filter([nodes.operator(pb.OP_OR, [nodes.operator(pb.OP_IS_NULL, [size]), is_finite])], "")
     return flow.last, side[1]
+
+
+def _with_common_times(sides: Sequence[Side]) -> list[Side]:
+    """Cast the dates or times of a file if the other side of a set operation has them in another form."""
+    from kvql_server.sql.expressions.file_times import common_type
+
+    columns = zip(*[slots for _, slots in sides], strict=True)
+    common = [common_type([slot.type for slot in column]) for column in columns]
+    return [
+        _with_casts(side, [sql if slot.type.times else None for slot, sql in zip(side[1], common, strict=True)])
+        for side in sides
+    ]
 
 
 def _with_casts(side: Side, types: Sequence[SqlType | None]) -> Side:
