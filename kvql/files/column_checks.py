@@ -309,6 +309,9 @@ class ColumnChecks:
         for column, use in flow.quantities.items():
             self._refuse_text_as_number(column, use)
         types = {id(node): "boolean" for node, columns in flow.conditions if any(map(self._has_boolean_words, columns))}
+        types |= {
+            id(node): "boolean" for node, columns, name in flow.beside_tables if self._meets_boolean(columns, name)
+        }
         types |= {id(node): "numeric" for node, columns in flow.numbers if self._has_only_numbers(columns)}
         types |= {id(ranking.operand): "numeric" for ranking in flow.rankings if self._needs_cast(ranking)}
         wrappers: dict[int, _Wrapper] = {key: partial(_cast, kind) for key, kind in types.items()}
@@ -408,6 +411,14 @@ class ColumnChecks:
         elif not all(_is_inferred_text(file, column.name) for file in files):
             return False
         return all(map(_is_number, self._cells(column)))
+
+    def _meets_boolean(self, columns: Columns, name: str) -> bool:
+        """Return whether words such as Yes and No are compared with a table's boolean column, which has this name."""
+        sampled = [cell.lower() for column in columns if self._is_plain_text(column) for cell in self._sample(column)]
+        if _BOOLEAN_WORDS.isdisjoint(sampled):
+            return False
+        kinds = {fields[name] for fields in map(self._fields, self._flow.tables) if name in fields}
+        return kinds == {"boolean"} and any(map(self._has_boolean_words, columns))
 
     def _has_boolean_words(self, column: FileColumn) -> bool:
         files = [file for file in self._files[column.source] if column.name in file.names]

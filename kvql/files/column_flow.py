@@ -133,6 +133,10 @@ class ColumnFlow:
         self.rankings: list[Ranking] = []
         self.ranges: list[Ranking] = []
         """The operands of comparisons such as ``<``, unless they are compared with a number."""
+        self.tables: list[ast.Name] = []
+        """The namespaces that the statement reads or changes."""
+        self.beside_tables: list[tuple[ast.Expression, Columns, str]] = []
+        """The operands that are compared with a column that no file has, each with that column's name."""
         self.constants: list[Comparand] = []
         """The strings and dates that columns are compared with."""
         self._statement(statement, ())
@@ -248,6 +252,7 @@ class ColumnFlow:
             case ast.Source() | ast.Join():
                 name = node.namespace.text.lower()
                 own = Relation(name, self._queries[name]) if name in self._queries else self._resolve(node.namespace)
+                self.tables += [] if own else [node.namespace]
                 relations = [(own or Relation(name, [Output(None)]))._replace(alias=alias or name)]
                 for join in getattr(node, "joins", ()):
                     relations += self._source(join, outer)
@@ -329,6 +334,11 @@ class ColumnFlow:
         columns = self._value(node, scope)
         for other in others:
             self._note_constant(columns, other)
+            operand = _only_item(node)
+            name = _name_of(_only_item(other))
+            is_of_file = isinstance(other, ast.Column) and self._value(other, scope)
+            if columns and isinstance(operand, ast.Column) and name and not is_of_file:
+                self.beside_tables.append((operand, columns, name))
         return columns
 
     def _note_constant(self, columns: Columns, other: ast.Expression) -> None:
@@ -431,7 +441,8 @@ class ColumnFlow:
             case ast.Compare(_, left, right) | ast.Quantified(_, left, right):
                 self._match(self._compared(left, [right], scope), self._compared(right, [left], scope))
             case ast.In(operand, items):
-                self._match(self._compared(operand, items, scope), self._values((*items, node.select), scope))
+                columns = self._compared(operand, (*items, node.select), scope)
+                self._match(columns, self._values(items, scope) | self._compared(node.select, [operand], scope))
             case ast.Cast(_, kind) | ast.TryCast(_, kind):
                 self._operands(node, scope, Use.TEXT if kind.name.lower() in _TEXT_TYPES else Use.CAST)
             case ast.Like() | ast.Chain(rest=(("||", _), *_)):
@@ -469,6 +480,11 @@ def _is_word(node: ast.Expression) -> bool:
 
 def _is_number(node: ast.Expression) -> bool:
     return isinstance(node, ast.Literal) and type(node.value) in (int, float, Decimal)
+
+
+def _only_item(node: Any) -> Any:
+    """Return the expression that a subquery with one column selects. Return any other node unchanged."""
+    return node.items[0].expression if isinstance(node, ast.Select) and len(node.items) == 1 else node
 
 
 def _name_of(node: Any) -> str | None:

@@ -114,6 +114,22 @@ def test_yes_and_no_are_compared_with_casts(con, tmp_path, condition):
     assert run(con, written) == (in_duckdb(written), [])
 
 
+@pytest.mark.parametrize(("kind", "values"), [("boolean", "(1, true), (2, true)"), ("text", "(1, 'Yes'), (2, 'Yes')")])
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT t.n FROM 'f.csv' f JOIN t ON f.n = t.n AND f.paid = t.done",
+        "SELECT n FROM 'f.csv' WHERE paid IN (SELECT done FROM t)",
+        "SELECT min(n) FROM t WHERE done IN (SELECT paid FROM 'f.csv')",
+        "DELETE FROM t USING 'f.csv' f WHERE f.n = t.n AND done = f.paid RETURNING t.n",
+    ],
+)
+def test_yes_and_no_match_the_column_of_a_table(con, tmp_path, kind, values, statement):
+    (tmp_path / "f.csv").write_text("n,paid\n1,Yes\n2,No\n")
+    con.executescript(f"CREATE TABLE t (n integer, done {kind}); INSERT INTO t VALUES {values}")
+    assert con.execute(statement).fetchall() == [(1,)]
+
+
 def test_real_booleans_get_no_notice(con, tmp_path):
     (tmp_path / "f.csv").write_text("n,paid\n1,true\n2,false\n")
     assert run(con, "count(*) FILTER (paid = true)") == ([(1,)], [])

@@ -62,6 +62,11 @@ def test_equal_times_match(load, kind, left, right):
         assert answers(other, "'a.csv'") == QUERIES
 
 
+def test_an_array_of_a_files_dates_matches_a_table(load):
+    (load.folder / "a.csv").write_text("c\n12/31/2019\n1/15/2020\n")
+    assert load.con.execute("SELECT DATE '2020-01-15' = ANY (ARRAY(SELECT c FROM 'a.csv'))").fetchall() == [(True,)]
+
+
 def test_a_constant_is_found_among_the_dates_of_a_subquery(load):
     (load.folder / "a.csv").write_text("c\n12/31/2019\n1/15/2020\n")
     for constant in ("'2020-01-15'", "DATE '2020-01-15'", "'1/15/2020'"):

@@ -17,7 +17,7 @@ from kvql.values import Type
 from kvql.values.sql_types import SqlType
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import steps_of
-from kvql_server.sql.expressions import encoding
+from kvql_server.sql.expressions import encoding, own_order
 from kvql_server.sql.expressions.code_fragments import malformed
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, MEMBER_TYPE, OperandType
 from kvql_server.sql.expressions.trees import Node
@@ -171,7 +171,11 @@ class Planner:
             raise errors.error(errors.SYNTAX, "subquery must return only one column")
         if step.op == pb.OP_ARRAY_OF:
             flow = Flow(plan.last)
-            plan = plan._replace(slots=[flow.as_item(plan.slots[0])], last=flow.last)
+            slot = plan.slots[0]
+            if slot.type.has_written_times:  # an array doesn't remember how a file spells its dates
+                nodes = self.context.nodes
+                [slot] = flow.slots([own_order.in_utc(nodes, nodes.of_slot(slot), slot.type)])
+            plan = plan._replace(slots=[flow.as_item(slot)], last=flow.last)
         number = nest.number if nest.imports else None
         subquery = Subquery(plan.last, plan.slots, step.op, at, nest.outer, number)
         subquery.variants = nest.variants
