@@ -11,7 +11,18 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files import formats
-from kvql.files.column_flow import ColumnFlow, Columns, Comparand, FileColumn, Output, Ranking, Relation, Stored, Use
+from kvql.files.column_flow import (
+    ColumnFlow,
+    Columns,
+    Comparand,
+    FileColumn,
+    Output,
+    Ranking,
+    Relation,
+    Stored,
+    TableComparison,
+    Use,
+)
 from kvql.files.description import Description
 from kvql.files.hints import add_option, join_hints
 from kvql.files.host import Session
@@ -309,9 +320,7 @@ class ColumnChecks:
         for column, use in flow.quantities.items():
             self._refuse_text_as_number(column, use)
         types = {id(node): "boolean" for node, columns in flow.conditions if any(map(self._has_boolean_words, columns))}
-        types |= {
-            id(node): "boolean" for node, columns, name in flow.beside_tables if self._meets_boolean(columns, name)
-        }
+        types |= {id(one.operand): "boolean" for one in flow.beside_tables if self._meets_boolean(one)}
         types |= {id(node): "numeric" for node, columns in flow.numbers if self._has_only_numbers(columns)}
         types |= {id(ranking.operand): "numeric" for ranking in flow.rankings if self._needs_cast(ranking)}
         wrappers: dict[int, _Wrapper] = {key: partial(_cast, kind) for key, kind in types.items()}
@@ -412,12 +421,13 @@ class ColumnChecks:
             return False
         return all(map(_is_number, self._cells(column)))
 
-    def _meets_boolean(self, columns: Columns, name: str) -> bool:
-        """Return whether words such as Yes and No are compared with a table's boolean column, which has this name."""
+    def _meets_boolean(self, comparison: TableComparison) -> bool:
+        """Return whether words such as Yes and No are compared with a table's boolean column."""
+        _, columns, tables, name = comparison
         sampled = [cell.lower() for column in columns if self._is_plain_text(column) for cell in self._sample(column)]
         if _BOOLEAN_WORDS.isdisjoint(sampled):
             return False
-        kinds = {fields[name] for fields in map(self._fields, self._flow.tables) if name in fields}
+        kinds = {fields[name] for fields in map(self._fields, tables) if name in fields}
         return kinds == {"boolean"} and any(map(self._has_boolean_words, columns))
 
     def _has_boolean_words(self, column: FileColumn) -> bool:
@@ -501,7 +511,9 @@ def _cast(kind: str, node: ast.Expression) -> ast.Expression:
 
 
 def _literal(text: str, node: ast.Expression) -> ast.Expression:
-    return ast.Literal(text, span=node.span)
+    literal = ast.Literal(text, span=node.span)
+    # A parameter must stay in the statement, because the number of values is checked.
+    return ast.Call("coalesce", (literal, node), span=node.span) if isinstance(node, ast.Param) else literal
 
 
 def _without_markers(markers: set[str], node: ast.Expression) -> ast.Expression:

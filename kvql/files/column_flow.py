@@ -74,6 +74,8 @@ class Relation(NamedTuple):
     outputs: Sequence[Output]
     has_pairs: bool = False
     """Whether the rows are the values of a namespace, so that ``value`` is a whole row."""
+    table: ast.Name | None = None
+    """The namespace, if the source is one. Its columns are not known."""
 
 
 class Stored(NamedTuple):
@@ -102,6 +104,15 @@ class Comparand(NamedTuple):
     node: ast.Expression
     text: str
     columns: Columns
+
+
+class TableComparison(NamedTuple):
+    """An operand from a file that is compared with the column ``name`` of one of these tables."""
+
+    operand: ast.Expression
+    columns: Columns
+    tables: Sequence[ast.Name]
+    name: str
 
 
 Scope: TypeAlias = tuple[Sequence[Relation], ...]
@@ -133,10 +144,7 @@ class ColumnFlow:
         self.rankings: list[Ranking] = []
         self.ranges: list[Ranking] = []
         """The operands of comparisons such as ``<``, unless they are compared with a number."""
-        self.tables: list[ast.Name] = []
-        """The namespaces that the statement reads or changes."""
-        self.beside_tables: list[tuple[ast.Expression, Columns, str]] = []
-        """The operands that are compared with a column that no file has, each with that column's name."""
+        self.beside_tables: list[TableComparison] = []
         self.constants: list[Comparand] = []
         """The strings and dates that columns are compared with."""
         self._statement(statement, ())
@@ -252,8 +260,9 @@ class ColumnFlow:
             case ast.Source() | ast.Join():
                 name = node.namespace.text.lower()
                 own = Relation(name, self._queries[name]) if name in self._queries else self._resolve(node.namespace)
-                self.tables += [] if own else [node.namespace]
-                relations = [(own or Relation(name, [Output(None)]))._replace(alias=alias or name)]
+                relations = [
+                    (own or Relation(name, [Output(None)], table=node.namespace))._replace(alias=alias or name)
+                ]
                 for join in getattr(node, "joins", ()):
                     relations += self._source(join, outer)
                     self._condition(join.condition, (relations, *outer))
@@ -330,16 +339,27 @@ class ColumnFlow:
         self.ranges.append(Ranking(node if can_cast else None, columns, Use.COMPARE, bound=bound))
         return columns
 
-    def _compared(self, node: Any, others: Iterable[Any], scope: Scope) -> Columns:
+    def _compared(self, node: Any, others: Sequence[Any], scope: Scope) -> Columns:
         columns = self._value(node, scope)
         for other in others:
             self._note_constant(columns, other)
-            operand = _only_item(node)
-            name = _name_of(_only_item(other))
-            is_of_file = isinstance(other, ast.Column) and self._value(other, scope)
-            if columns and isinstance(operand, ast.Column) and name and not is_of_file:
-                self.beside_tables.append((operand, columns, name))
+        operand = _only_item(node)
+        if columns and isinstance(operand, ast.Column) and len(others) == 1:
+            name = _name_of(_only_item(others[0]))
+            if name and (tables := self._tables_of(others[0], scope)):
+                self.beside_tables.append(TableComparison(operand, columns, tables, name))
         return columns
+
+    def _tables_of(self, node: ast.Column | ast.Select, scope: Scope) -> list[ast.Name]:
+        """Return the tables that a column, or a subquery's only column, may belong to. Return none if in doubt."""
+        if isinstance(node, ast.Select):
+            is_plain = isinstance(node.source, ast.Source) and not node.source.joins and node.with_ is None
+            return self._tables_of(_only_item(node), (self._source(node.source, ()),)) if is_plain else []
+        *qualifier, name = [exact(part).lower() for part in node.parts]
+        relations = [one for level in scope for one in level if qualifier in ([], [one.alias])]
+        others = [output for one in relations if one.table is None for output in one.outputs]
+        is_shadowed = any(output.name in (name, None) for output in others)
+        return [] if is_shadowed else [one.table for one in relations if one.table is not None]
 
     def _note_constant(self, columns: Columns, other: ast.Expression) -> None:
         """Note that some columns are compared with another operand, if that is a constant string or date."""
@@ -441,7 +461,7 @@ class ColumnFlow:
             case ast.Compare(_, left, right) | ast.Quantified(_, left, right):
                 self._match(self._compared(left, [right], scope), self._compared(right, [left], scope))
             case ast.In(operand, items):
-                columns = self._compared(operand, (*items, node.select), scope)
+                columns = self._compared(operand, items or [node.select], scope)
                 self._match(columns, self._values(items, scope) | self._compared(node.select, [operand], scope))
             case ast.Cast(_, kind) | ast.TryCast(_, kind):
                 self._operands(node, scope, Use.TEXT if kind.name.lower() in _TEXT_TYPES else Use.CAST)

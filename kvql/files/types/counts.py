@@ -171,7 +171,7 @@ class Counts:
 
     def look_at(self, block: Block, at: int, file: str, *, is_sheet: bool, may_be_times: bool) -> None:
         """Count the cells of the column ``at``. ``file`` names the file in examples, if there are several."""
-        # Dates count as text here. But a marker such as NA is NULL among them, however late it comes.
+        # Dates count as text here, but a marker such as NA among them is NULL even if it first appears near the end.
         if not self.is_surely_text or (may_be_times and _has_cell_without_digits("\n" + block.joined(at))):
             self._count(block, at, file)
             if is_sheet:

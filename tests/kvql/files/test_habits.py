@@ -130,6 +130,20 @@ def test_yes_and_no_match_the_column_of_a_table(con, tmp_path, kind, values, sta
     assert con.execute(statement).fetchall() == [(1,)]
 
 
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT n FROM 'f.csv' WHERE paid IN (SELECT paid FROM 'f.csv' WHERE n = 1) AND n IN (SELECT n FROM t)",
+        "SELECT f.n FROM 'f.csv' f JOIN (SELECT word AS paid FROM t) x ON f.paid = x.paid",
+        "SELECT f.n FROM 'f.csv' f JOIN t ON f.paid IN (t.paid, t.word)",
+    ],
+)
+def test_an_unrelated_boolean_column_leaves_yes_and_no_as_strings(con, tmp_path, query):
+    (tmp_path / "f.csv").write_text("n,paid\n1,Yes\n2,No\n")
+    con.executescript("CREATE TABLE t (n integer, paid boolean, word text); INSERT INTO t VALUES (1, NULL, 'Yes')")
+    assert con.execute(query).fetchall() == [(1,)]
+
+
 def test_real_booleans_get_no_notice(con, tmp_path):
     (tmp_path / "f.csv").write_text("n,paid\n1,true\n2,false\n")
     assert run(con, "count(*) FILTER (paid = true)") == ([(1,)], [])

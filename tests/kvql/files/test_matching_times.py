@@ -62,9 +62,45 @@ def test_equal_times_match(load, kind, left, right):
         assert answers(other, "'a.csv'") == QUERIES
 
 
-def test_an_array_of_a_files_dates_matches_a_table(load):
-    (load.folder / "a.csv").write_text("c\n12/31/2019\n1/15/2020\n")
-    assert load.con.execute("SELECT DATE '2020-01-15' = ANY (ARRAY(SELECT c FROM 'a.csv'))").fetchall() == [(True,)]
+def rows_of(load, query, **files):
+    for name, cells in files.items():
+        (load.folder / f"{name}.csv").write_text("c\n" + cells.replace("|", "\n") + "\n")
+    return [value for (value,) in load.con.execute(query)]
+
+
+@pytest.mark.parametrize("left", ["2020-01-01 00:00:00|2020-01-15 09:30:00", "2020-01|2020-03", "Q1 2020|Q3 2020"])
+@pytest.mark.parametrize("right", ["2020-01-01|2020-01-15", "1/1/2020|1/15/2020"])
+@pytest.mark.parametrize(
+    "source",
+    [
+        "'a.csv' a JOIN 'b.csv' b USING (c)",
+        "'a.csv' a JOIN 'b.csv' b ON a.c = b.c::date",
+        "'a.csv' WHERE c IN (SELECT c FROM 'b.csv')",
+        "'a.csv' WHERE c <= (SELECT min(c) FROM 'b.csv')",
+        "(SELECT c FROM 'a.csv' INTERSECT SELECT c FROM 'b.csv') x",
+    ],
+)
+def test_a_date_equals_its_midnight_and_the_period_that_it_begins(load, left, right, source):
+    assert rows_of(load, f"SELECT count(*) FROM {source}", a=left, b=right) == [1]
+
+
+def test_the_times_of_two_files_remain_strings_in_a_union(load):
+    both = "(SELECT c FROM 'a.csv' UNION ALL SELECT c FROM 'b.csv') x"
+    assert rows_of(load, f"FROM {both} ORDER BY c", a="25:00|48:10", b="9:00|30:30") == [
+        "09:00",
+        "25:00",
+        "30:30",
+        "48:10",
+    ]
+    files = {"a": "2019-12-31T00:30:00+01:00", "b": "1/15/2020 9:00 AM"}
+    assert rows_of(load, f"SELECT substr(c, 1, 7) FROM {both}", **files) == ["2019-12", "2020-01"]
+    assert rows_of(load, f"SELECT c::date::text FROM {both}") == ["2019-12-31", "2020-01-15"]
+
+
+def test_a_parameter_can_be_written_like_the_cells(load):
+    (load.folder / "a.csv").write_text("n,c\n0,12.2019\n1,1.2020\n")
+    query = "SELECT n FROM 'a.csv' WITH (date_format = 'MM.YYYY') WHERE c > ?"
+    assert [load.con.execute(query, [month]).fetchall() for month in ("12.2019", "2.2020")] == [[(1,)], []]
 
 
 def test_a_constant_is_found_among_the_dates_of_a_subquery(load):

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Final
 from kvql.language.names import short
 from kvql.result import Notice, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, Type, date_texts
+from kvql.values import TIMES_AS_WRITTEN, Json, Type, date_texts
 from kvql.values.date_texts import DATE, MONTH, QUARTER, TIMESTAMP, TimeForm
-from kvql.values.sql_types import SqlType, named
+from kvql.values.sql_types import named
 from kvql.values.texts import NULL_MARKERS
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions import own_order
@@ -47,7 +47,7 @@ def for_comparison(builder: Builder, operands: Sequence[Item]) -> list[Item]:
 
 def for_subquery(builder: Builder, values: Sequence[Item], subquery: Item) -> tuple[list[Item], Item]:
     """Return the operands of IN, ANY or ALL, with the subquery's times converted as ``for_comparison`` would."""
-    is_row = len(values) > 1  # rows are hashed as a whole, so a text must become the timestamp that it stands for
+    is_row = len(values) > 1  # rows are hashed as a whole, so strings must be converted to timestamps first
     conversions: list[Conversion | None] = []
     operands = []
     columns = []
@@ -72,33 +72,37 @@ def for_subquery(builder: Builder, values: Sequence[Item], subquery: Item) -> tu
     return operands, replace(subquery, code=code, rows=columns)
 
 
-def common_type(types: Sequence[OperandType]) -> SqlType | None:
+def common_type(types: Sequence[OperandType]) -> OperandType | None:
     """Return the type that a file's times need in order to share a column with other times, as in a UNION.
 
-    Return None if they all have one spelling, or if some of the values are not times.
+    Beside a declared type, they are cast. Beside those of other files, they remain strings, but in ISO 8601.
+    Return None if they all have one form already, or if some of the values are not times.
     """
     types = [one for one in types if one.stored]
-    if len({one.times for one in types}) < 2 or not all(one.is_time for one in types):
+    forms = {one.times for one in types}
+    are_clocks = {bool(one.clock_format) for one in types}
+    if len(forms) < 2 or len(are_clocks) > 1 or not all(one.is_time for one in types):
         return None
-    if any(one.clock_format for one in types):
-        return named("time") if all(one.clock_format for one in types) else None
     kinds = {one.times[0] if one.times else one.sql and one.sql.name for one in types}
-    if kinds <= {DATE, MONTH, QUARTER}:
-        return named("date")
-    return named("timestamp" if any(one.origin is Origin.LOCAL for one in types) else "timestamptz")
+    kind = FULL_CLOCK if any(are_clocks) else DATE if kinds <= {DATE, MONTH, QUARTER} else TIMESTAMP
+    if None not in forms:
+        return replace(types[0], times=(kind, "", TIMES_AS_WRITTEN))
+    is_local = any(one.origin is Origin.LOCAL for one in types)
+    names = {FULL_CLOCK: "time", DATE: "date", TIMESTAMP: "timestamp" if is_local else "timestamptz"}
+    return of_type(named(names[kind]))
 
 
 def for_alternatives(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:
     """Return the alternatives of ``coalesce``, ``greatest`` or CASE, with a file's times in their common type."""
-    sql = common_type([item.type for item in items if not (item.is_given and item.kind is str)])
-    if sql is None:
+    common = common_type([item.type for item in items if not (item.is_given and item.kind is str)])
+    if common is None:
         return items
 
     def converted(item: Item) -> Item:
         assert item.type.times is not None
         record = FileTimes(item.type.times[1])
-        convert = record.as_timestamp if sql.stored is Type.TIMESTAMP else record.sort_key
-        return replace(own_order.applied(builder, convert, item), type=of_type(sql))
+        convert = record.as_iso if common.times else record.sort_key if common.clock_format else record.as_timestamp
+        return replace(own_order.applied(builder, convert, item), type=common)
 
     return [converted(item) if item.type.times else item for item in items]
 
@@ -132,7 +136,7 @@ def _in_utc(builder: Builder, item: Item) -> Item:
 def _as_converted(item: Item) -> Item:
     assert item.type.times is not None
     kind, order, _ = item.type.times
-    times = (FULL_CLOCK if item.type.clock_format else kind, order, _CONVERTED)
+    times = (FULL_CLOCK if item.type.clock_format else DATE if kind == MONTH else kind, order, _CONVERTED)
     return replace(item, type=replace(item.type, times=times))
 
 

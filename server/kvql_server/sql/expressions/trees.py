@@ -325,7 +325,7 @@ class Nodes:
         return self.operator(pb.OP_CAST, [node], name)
 
     def converted(self, values: Slot | Node, convert: Callable[[Any], Any], name: str) -> Node:
-        """Return some values in another form, but with the same type. ``name`` stands for the function."""
+        """Convert a slot or a node without changing its type. ``name`` stands for the function."""
         operand = self.of_slot(values) if isinstance(values, Slot) else values
         return self.made(Node(pb.Step(op=pb.OP_CALL, arity=1), [operand], name=name, value=convert))
 

@@ -17,7 +17,7 @@ from kvql.values import Type
 from kvql.values.sql_types import SqlType
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import steps_of
-from kvql_server.sql.expressions import encoding, own_order
+from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.code_fragments import malformed
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, MEMBER_TYPE, OperandType
 from kvql_server.sql.expressions.trees import Node
@@ -171,11 +171,7 @@ class Planner:
             raise errors.error(errors.SYNTAX, "subquery must return only one column")
         if step.op == pb.OP_ARRAY_OF:
             flow = Flow(plan.last)
-            slot = plan.slots[0]
-            if slot.type.has_written_times:  # an array doesn't remember how a file spells its dates
-                nodes = self.context.nodes
-                [slot] = flow.slots([own_order.in_utc(nodes, nodes.of_slot(slot), slot.type)])
-            plan = plan._replace(slots=[flow.as_item(slot)], last=flow.last)
+            plan = plan._replace(slots=[flow.as_item(plan.slots[0])], last=flow.last)
         number = nest.number if nest.imports else None
         subquery = Subquery(plan.last, plan.slots, step.op, at, nest.outer, number)
         subquery.variants = nest.variants
@@ -291,7 +287,9 @@ class Planner:
         sides: list[Side] = [(first.last, first.slots), (second.last, second.slots)]
         slots = [*first.slots, *second.slots]
         if last is None and any(slot.type.times for slot in slots):
-            sides = _with_common_times(sides)
+            from kvql_server.sql.planning.file_time_columns import with_common_times
+
+            sides = with_common_times(sides, is_compared=source.kind != pb.Source.UNION or not source.option)
         is_untyped_recursion = last is not None and not self.context.rules_for(last.added).dialect.unifies_columns
         is_unified = self.context.dialect.unifies_columns and not is_untyped_recursion
         if is_unified or any(slot.type.has_labels for slot in slots):
@@ -344,18 +342,6 @@ def _only_finite(side: Side, types: Sequence[SqlType | None]) -> Side:
             is_finite = nodes.operator(pb.OP_LT, [size, nodes.constant(math.inf)])
             flow.filter([nodes.operator(pb.OP_OR, [nodes.operator(pb.OP_IS_NULL, [size]), is_finite])], "")
     return flow.last, side[1]
-
-
-def _with_common_times(sides: Sequence[Side]) -> list[Side]:
-    """Cast the dates or times of a file if the other side of a set operation has them in another form."""
-    from kvql_server.sql.expressions.file_times import common_type
-
-    columns = zip(*[slots for _, slots in sides], strict=True)
-    common = [common_type([slot.type for slot in column]) for column in columns]
-    return [
-        _with_casts(side, [sql if slot.type.times else None for slot, sql in zip(side[1], common, strict=True)])
-        for side in sides
-    ]
 
 
 def _with_casts(side: Side, types: Sequence[SqlType | None]) -> Side:

@@ -17,7 +17,8 @@ def _as_iso(text: str, order: str, in_utc: bool) -> str:
     iso = date_texts.as_iso(text, order, in_utc=in_utc)
     if iso is None:
         return text
-    return iso.removesuffix("Z") if in_utc else iso  # otherwise 00.5Z would come before 00Z
+    # With the Z, 00.5Z would come before 00Z. Without its time, midnight equals its date.
+    return iso.removesuffix("Z").removesuffix("T00:00:00") if in_utc else iso
 
 
 class FileTimes(Ordered):

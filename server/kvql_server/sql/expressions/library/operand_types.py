@@ -19,6 +19,8 @@ from kvql_server.sql.expressions.library.types import class_of
 
 FRACTIONS: Final = frozenset({Type.DECIMAL, Type.FLOAT})
 FULL_CLOCK: Final = "HH:MM:SS"
+_MONTH: Final = "YYYY-MM"
+"""Two kinds of ``date_texts.TimeForm``. Only statements that read files import that module."""
 
 
 class Origin(IntEnum):
@@ -246,11 +248,12 @@ def common(each: Iterable[OperandType]) -> SqlType | None:
 
 def need_one_spelling(types: Sequence[OperandType]) -> bool:
     """Return whether a file's times are among these operands, and must be converted before they can be compared."""
-    spellings = {one.times[2] for one in types if one.times}
-    if not spellings:
+    forms = {(one.times[0], one.times[2]) for one in types if one.times}
+    if not forms:
         return False
-    clock_formats = {one.clock_format for one in types} - {""}
-    return TIMES_AS_WRITTEN in spellings or len(spellings) > 1 or len(clock_formats) > 1
+    has_other_clocks = len({one.clock_format for one in types} - {""}) > 1
+    lacks_days = any(kind == _MONTH for kind, _ in forms) and any(one.only is Type.TIMESTAMP for one in types)
+    return len(forms) > 1 or has_other_clocks or lacks_days or any(one.has_written_times for one in types)
 
 
 def united(each: Iterable[OperandType]) -> OperandType:
