@@ -26,7 +26,9 @@ _COMPACT_FIELDS: Final = {4: "%H%M", 6: "%H%M%S", 8: "%Y%m%d"}
 """The strftime fields in a run of so many digits."""
 _STREETS: Final = r"(?:St|Street|Rd|Road|Ave|Avenue|Blvd|Boulevard|Dr|Drive|Ln|Lane|Way|Ct|Court|Pl|Place)\b"
 _QUANTITY: Final = re.compile(
-    r"(?P<prefix>(?:#|Rs\.?|Rp\.?|RM|[$€£%]) ?)?"
+    # Other letters only count as a currency before a number with thousands separators, as in KES 1,200.
+    rf"(?P<prefix>(?:[#%]|Rs\.?|Rp\.?|RM|[A-Z]{{0,3}}{numbers.CURRENCY_SIGN}) ?"
+    r"|[A-Za-z]{1,3}\.? ?(?=[0-9]{1,3}(?:,[0-9]{2,3})*,[0-9]{3}(?![0-9])))?"
     r"(?P<number>(?:-|\+(?=[0-9]+:))?[0-9]+(?:[.,][0-9]+|[ \xa0\u202f][0-9]{3}(?![0-9]))*)"
     r"(?P<suffix>(?::[0-9]{2})+(?:\.[0-9]+)?|[^0-9(±]{0,20}?)(?: ?\(.*\)| ?± ?[0-9.,]+)?"
 ).fullmatch

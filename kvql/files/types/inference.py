@@ -34,6 +34,7 @@ _MARKED: Final = {
 }
 """For each decimal mark, the spellings about which the user gets a notice."""
 _is_partial_date: Final = re.compile(r"[0-9]{4}(?:-[0-9Xx?]{2}){0,2}").fullmatch
+_has_several_digits: Final = re.compile("[0-9]{3}").search
 _MARKER_LENGTH_MAX: Final = 80
 _EXCEL_DIGITS: Final = 15
 _OF_TOPIC: Final = {
@@ -382,6 +383,9 @@ class ColumnInference:
         if not _can_list(cells):
             return self._text_hint()
         start = "if it means NULL, " if len(cells) == 1 else "if they mean NULL, "
+        # Among many words, it is easy to overlook a number with a typo, which the option would drop too.
+        if (mistyped := next(filter(_has_several_digits, cells), None)) and not all(map(_has_several_digits, cells)):
+            start = f"correct any that are values, such as {shorten(mistyped)}; if they all mean NULL, "
         return start + self.null_option(cells) + "; " + self._text_hint()
 
     def _text_hint(self) -> str:

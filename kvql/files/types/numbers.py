@@ -72,8 +72,10 @@ NEEDS: Final = {Spelling.POINT: ".", Spelling.COMMAS: ".", Spelling.COMMA: ",", 
 
 are_plain: Final = re.compile(r"(?:(?:-?(?:[1-9][0-9]{0,99}+|0)(?:\.[0-9]{1,30}|(?!))?+|(?!))?+\n|(?!))*+").fullmatch
 """Matches cells, each followed by LF, that are empty or numbers as JSON writes them."""
+CURRENCY_SIGN: Final = "[$¢£¥֏؋৳฿៛\u20a0-\u20c0＄￡￥￦]"
+"""The range is Unicode's block of currency symbols, such as € and ₹."""
 _UNIT: Final = (
-    r"(?:US|[ACRS]|AU|CA|NZ|HK|MX)?\$|[€£¥₹₩₽₺₪₫₴₱฿%]|zł|Kč|kr\.|kr"
+    rf"(?:US|[ACRS]|AU|CA|NZ|HK|MX|NT)\$|GH₵|{CURRENCY_SIGN}|%|zł|Kč|kr\.|kr"
     "|USD|EUR|GBP|CHF|JPY|CAD|AUD|NZD|SEK|NOK|DKK|PLN|CZK|HUF|RON|RUB|CNY|HKD|SGD|INR|KRW|BRL|MXN|ZAR"
 )
 _WITH_UNIT: Final = re.compile(

@@ -244,6 +244,24 @@ def test_the_hint_converts_a_column_with_both_decimal_separators(load):
     assert list(map(str, values(load, f"SELECT sum({expression}) FROM 'a.csv'"))) == ["18.54"]
 
 
+@pytest.mark.parametrize("sign", ["₦", "₦ ", "GH₵", "₸", "৳", "NT$", "￥"])
+def test_every_currency_sign_is_read(load, sign):
+    (load.folder / "a.csv").write_text(f'c\n{sign}99\n"{sign}1,483,000"\n{sign}7\n', "utf-8")
+    assert values(load, "FROM 'a.csv' ORDER BY c") == [7, 99, 1_483_000]
+
+
+@pytest.mark.parametrize("prefix", ["KES ", "Ksh ", "N", "TT$"])
+def test_the_hint_sorts_amounts_in_an_unknown_currency(load, write, prefix):
+    source = write([prefix + amount for amount in ("9,500", "12,000", "1,483,000")])
+    expression = re.search("use (TRY_CAST[^;]*)", hint_for(load, f"FROM {source} ORDER BY c"))[1]
+    assert values(load, f"SELECT n FROM {source} ORDER BY {expression}") == [0, 1, 2]
+
+
+def test_the_hint_points_out_a_number_among_the_words_that_it_would_drop(load):
+    (load.folder / "a.csv").write_text('c\n1\n2\n3\nundisclosed\n"14,342,000+"\n')
+    assert "correct any that are values, such as '14,342,000+'" in hint_for(load, "SELECT sum(c) FROM 'a.csv'")
+
+
 def test_no_hint_turns_a_whole_column_into_null(load):
     (load.folder / "a.csv").write_text("n,c\n0,about 5\n1,over 20\n")
     assert "TRY_CAST" not in hint_for(load, "SELECT n FROM 'a.csv' WHERE c > 5")
