@@ -71,7 +71,7 @@ _WITH_WORDS: Final = (
     rf"{_WEEKDAY}{_NAME} +{_DAY}(?P<gap> ){_CLOCK}{_ZONE} {_LONG_YEAR}",  # as the Unix command date prints it
     rf"{_LONG_YEAR}[- /]{_NAME}(?:[-/]|  ?){_DAY}{_TIME}",
     rf"{_LONG_YEAR}年(?P<month>[0-9]{{1,2}})(?P<mark>月){_DAY}日{_TIME}",
-    rf"{_NAME}(?:[- /]|, | de ){_MONTH_YEAR}",
+    rf"{_NAME}(?:[- /.]|, | de ){_MONTH_YEAR}",
     rf"{_MONTH_YEAR}[- /]{_NAME}",
 )
 _PERIODS: Final = (
@@ -182,11 +182,19 @@ def _by_serial(cell: str) -> str | None:
 
 
 def _by_pattern(cell: str, *, form: str) -> str | None:
-    for one in dict.fromkeys([form, form.replace("%b", "%B"), form.replace("%B", "%b")]):
+    attempts = [(cell, form), (cell, form.replace("%b", "%B")), (cell, form.replace("%B", "%b"))]
+    if re.search("%[bB]", form):  # strptime only knows the English names
+        attempts.append((re.sub(r"[^\W\d_]{3,}", _in_english, cell), form.replace("%b", "%B")))
+    for text, one in dict.fromkeys(attempts):
         with suppress(ValueError):
-            time = datetime.strptime(cell, one)
+            time = datetime.strptime(text, one)
             return time.isoformat() if re.search("%[HI]", form) else time.date().isoformat()
     return None
+
+
+def _in_english(word: re.Match[str]) -> str:
+    number = month_number(word[0])
+    return word[0] if number is None else _MONTHS[number - 1].split()[0]
 
 
 @cache

@@ -48,6 +48,7 @@ _NOTES: Final = re.compile(
     rf"{_MAY_BE_DATA.pattern}|read[ _]?me|about|cover(?:[ _](?:sheet|page))?|(?:table of )?contents|meta[ _]?data"
     "|table of content|toc|(?:data|general|technical|explanatory)[ _]notes?|(?:notes|about) (?:on )?th(?:e|is) data"
     "|instructions|introduction|disclaimer|footnotes|methodology|hinweise|impressum"
+    "|terms (?:and|&) conditions|terms of use|copyright|(?:field )?definitions and notes"
 )
 """Matches the names of sheets that explain the data in other sheets."""
 _REPEATED: Final = re.compile(rb"""-repeated\s*=\s*["']([0-9]{1,18})""")

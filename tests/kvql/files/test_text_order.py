@@ -262,6 +262,17 @@ def test_the_hint_points_out_a_number_among_the_words_that_it_would_drop(load):
     assert "correct any that are values, such as '14,342,000+'" in hint_for(load, "SELECT sum(c) FROM 'a.csv'")
 
 
+def test_months_with_a_dot_after_their_name_need_no_option(load, write):
+    source = write(["Sep.2024", "Dic.2024", "Ene.2025", "Abr.2025"])
+    assert values(load, f"SELECT n FROM {source} WHERE c >= '2024-12-01' ORDER BY c") == [1, 2, 3]
+
+
+@pytest.mark.parametrize("cells", ["Sep2024|Dic2024|Ene2025|Abr2025", "2024_Okt|2024_Dez|2025_Jan|2025_Mai"])
+def test_the_hint_converts_the_names_of_months_in_other_languages(load, write, cells):
+    source = source_in(hint_for(load, f"FROM {write(cells.split('|'))} ORDER BY c"))
+    assert values(load, f"SELECT n FROM {source} ORDER BY c") == [0, 1, 2, 3]
+
+
 def test_no_hint_turns_a_whole_column_into_null(load):
     (load.folder / "a.csv").write_text("n,c\n0,about 5\n1,over 20\n")
     assert "TRY_CAST" not in hint_for(load, "SELECT n FROM 'a.csv' WHERE c > 5")

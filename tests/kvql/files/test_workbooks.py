@@ -231,6 +231,7 @@ def test_other_workbook_formats_keep_errors_and_leading_zeros(load: Importer, na
     [
         ("Table of content", {"F1": "example.org", "A3": 1, "B3": "Orders"}),
         ("Data Notes", {f"A{line}": "All figures are rounded." for line in range(1, 130)}),
+        ("Terms and Conditions", {"A1": "About us", "A2": "Copyright and reproduction"}),
     ],
 )
 def test_a_cover_page_or_long_notes_are_not_data(load: Importer, name: str, cells: dict[str, str | float]) -> None:
