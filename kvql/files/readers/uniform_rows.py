@@ -51,7 +51,7 @@ def are_objects_with_keys(rows: Iterator[str], key_names: Collection[str]) -> bo
         other = next((name for name in _decode_row(first) if name not in (KEY, VALUE, *key_names)), None)
         if other is None:
             return False
-        members = [(name, _Key, msgspec.NODEFAULT) for name in key_names]
+        members: list[tuple[str, Any, Any]] = [(name, _Key, msgspec.NODEFAULT) for name in key_names]
         members.append((other, msgspec.Raw, msgspec.NODEFAULT))
         if not key_names:  # without KEY, a member called "key" may become the key
             members.append((KEY, None, None))

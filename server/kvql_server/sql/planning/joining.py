@@ -233,7 +233,7 @@ class Joiner:
             return condition
         nodes = self._context.nodes
         sides = [own_order.in_utc(nodes, side, one) for side, one in zip(condition.children, types, strict=True)]
-        return nodes.operator(pb.OP_EQ, sides, condition.step.flags)
+        return nodes.operator(pb.OP_EQ, sides, flags=condition.step.flags)
 
     def _pushed_down(self, units: Sequence[Unit], conditions: Sequence[Node]) -> list[Node]:
         """Give each source the conditions on it alone, and return the others."""
