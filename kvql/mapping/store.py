@@ -476,9 +476,14 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         stored = self._stored(text)
         if stored is MISSING:
             raise KeyError(key)
-        value = self._value_for(text, stored) if self._value_encoding else self._decode(stored)
+        decode = self._decode
+        if self._value_encoding:
+            value = self._value_for(text, stored)
+        else:
+            value = stored if decode is unchanged else decode(stored)  # even this call is noticeable in a read
+        kind = type(stored)
         # a pickle or a decoder's result can stand for something outside the store, which a change would reach
-        if type(stored) is Json or (type(stored) in (dict, list) and self._decode in (unchanged, with_floats)):
+        if ((kind is dict or kind is list) and (decode is unchanged or decode is with_floats)) or kind is Json:
             _lost_changes().refuse_lost_change(sys._getframe(1), value)
         return value
 
