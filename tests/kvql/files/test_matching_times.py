@@ -97,6 +97,15 @@ def test_the_times_of_two_files_remain_strings_in_a_union(load):
     assert rows_of(load, f"SELECT c::date::text FROM {both}") == ["2019-12-31", "2020-01-15"]
 
 
+def test_a_chain_of_set_operations_gives_whole_timestamps(load):
+    files = {"a": "2019-12-31T00:30:00+01:00|2020-01-15T23:30:00-05:00", "b": "2019-12-31T00:00:00Z"}
+    both = "SELECT c FROM 'a.csv' UNION SELECT c FROM 'b.csv'"
+    expected = ["2019-12-30T23:30:00Z", "2019-12-31T00:00:00Z", "2020-01-16T04:30:00Z"]
+    assert rows_of(load, f"{both} UNION SELECT c FROM 'a.csv' ORDER BY c", **files) == expected
+    assert rows_of(load, f"{both} EXCEPT SELECT c FROM 'a.csv'") == expected[1:2]
+    assert sorted(rows_of(load, f"{both} EXCEPT SELECT '2019-12-31T00:00:00Z'")) == expected[::2]
+
+
 def test_a_parameter_can_be_written_like_the_cells(load):
     (load.folder / "a.csv").write_text("n,c\n0,12.2019\n1,1.2020\n")
     query = "SELECT n FROM 'a.csv' WITH (date_format = 'MM.YYYY') WHERE c > ?"

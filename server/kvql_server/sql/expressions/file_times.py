@@ -34,6 +34,8 @@ from kvql_server.sql.expressions.trees import Node, Slot
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.code_generator import Builder
 
+_COMBINED: Final = "combined"
+"""The order of times from several files. No file has it, so these times are never taken to match a file's spelling."""
 _CONVERTED: Final = "UTC"
 """The spelling of times that have been converted for a comparison."""
 
@@ -86,7 +88,7 @@ def common_type(types: Sequence[OperandType]) -> OperandType | None:
     kinds = {one.times[0] if one.times else one.sql and one.sql.name for one in types}
     kind = FULL_CLOCK if any(are_clocks) else DATE if kinds <= {DATE, MONTH, QUARTER} else TIMESTAMP
     if None not in forms:
-        return replace(types[0], times=(kind, "", TIMES_AS_WRITTEN))
+        return replace(types[0], times=(kind, _COMBINED, TIMES_AS_WRITTEN))
     is_local = any(one.origin is Origin.LOCAL for one in types)
     names = {FULL_CLOCK: "time", DATE: "date", TIMESTAMP: "timestamp" if is_local else "timestamptz"}
     return of_type(named(names[kind]))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from kvql.values.date_texts import TIMESTAMP
 from kvql_server.sql.expressions.file_times import common_type
 from kvql_server.sql.expressions.library.file_times import FileTimes
 from kvql_server.sql.planning.plan_builder import Flow
@@ -33,7 +34,9 @@ def _converted(flow: Flow, slot: Slot, common: OperandType | None, *, is_compare
     if common.times is None:
         return flow.cast([slot], [common.sql])[0]
     record = FileTimes(slot.type.times[1])
-    convert = record.sort_key if is_compared else record.as_iso
+    convert = record.as_iso
+    if is_compared:  # equal times need equal strings
+        convert = record.as_utc_timestamp if common.times[0] == TIMESTAMP else record.sort_key
     [result] = flow.slots([flow.context.nodes.converted(slot, convert, "common_time")])
     result.type = common
     return result

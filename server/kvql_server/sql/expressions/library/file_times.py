@@ -35,6 +35,13 @@ class FileTimes(Ordered):
     def as_timestamp(self, value: Any) -> Any:
         return (time_in(self.as_iso(value)) or value) if type(value) is str else value
 
+    def as_utc_timestamp(self, value: Any) -> Any:
+        """Return a cell as a string such as ``2026-01-31T00:00:00Z``, even if it only has a date."""
+        iso = date_texts.as_iso(value, self._order, in_utc=True) if type(value) is str else None
+        if iso is None:
+            return value
+        return iso if "T" in iso else f"{iso}T00:00:00Z"
+
     def as_day(self, value: Any) -> Any:
         return (date_texts.day_of(value, self._order) or value) if type(value) is str else value
 
