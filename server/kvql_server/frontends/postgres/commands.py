@@ -257,6 +257,9 @@ async def _discard(portal: Portal, node: ast.Discard) -> str:
         session.lane.taken.clear()
     if node.what in ("ALL", "TEMP", "TEMPORARY") and session.path.temporary:
         one = TextStatement(None, session.flagged(pb.Request()), None)
+        # As in PostgreSQL, a read-only session may drop its own tables. Connection pools rely on that.
+        if not session.block:
+            session.settings.values = {**session.settings.values, "transaction_read_only": "off"}
         await session.run(one, await session.new_work(), Steps(temporary.discard))
     return f"DISCARD {node.what}"
 

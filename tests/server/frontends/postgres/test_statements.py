@@ -109,6 +109,16 @@ def test_settings_follow_transactions(con):
         con.execute("SET statement_timeout = 20; " + ENDLESS)
 
 
+@pytest.mark.parametrize(("what", "read_only"), [("ALL", "off"), ("TEMP", "on")])
+def test_a_read_only_session_can_discard_its_temporary_tables(con, what, read_only):
+    con.execute("CREATE TEMPORARY TABLE scratch (n integer)")
+    con.execute("SET default_transaction_read_only = on")
+    con.execute(f"DISCARD {what}")
+    assert firsts(con, "SHOW transaction_read_only") == [read_only]
+    with fails("42P01"):
+        con.execute("SELECT n FROM scratch")
+
+
 @pytest.mark.parametrize(
     "name", ["work_mem", "maintenance_work_mem", "random_page_cost", "max_parallel_workers_per_gather"]
 )
