@@ -11,10 +11,10 @@ from kvql.errors import Error
 from kvql.values import Json
 from kvql_server.sql.expressions.library import arrays
 from kvql_server.sql.expressions.library.lengths import check_length, text_length, total_length
-from kvql_server.sql.expressions.library.numeric_strings import is_word
 from kvql_server.sql.expressions.library.operators import NUMBERS
 from kvql_server.sql.expressions.library.ordering import group_key, order_key
 from kvql_server.sql.expressions.library.signatures import no_function
+from kvql_server.sql.expressions.library.spelt_values import is_word
 
 _NONE: Final = type(None)
 

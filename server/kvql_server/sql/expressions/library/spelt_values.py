@@ -10,6 +10,17 @@ from kvql.support.patterns import lazy_pattern
 
 LENGTH_MAX: Final = 64
 _PLAIN_DECIMAL: Final = lazy_pattern(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?")
+_DECIMAL_OR_KEY: Final = lazy_pattern(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?|[0-9]{12}")
+
+
+def is_numeric(text: str) -> bool:
+    """Return whether a string spells a number, or is the padded key of a table's row."""
+    return len(text) <= LENGTH_MAX and _DECIMAL_OR_KEY.fullmatch(text) is not None
+
+
+def is_word(value: Any) -> bool:
+    """Return whether a value is a string that doesn't spell a number."""
+    return type(value) is str and not is_numeric(value)
 
 
 def spelt_number(value: Any) -> Any:

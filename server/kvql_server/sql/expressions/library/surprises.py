@@ -15,8 +15,8 @@ from kvql import errors
 from kvql.errors import Error, Reason
 from kvql.support.records import NamedTuple
 from kvql_server.sql.expressions.library import operators
-from kvql_server.sql.expressions.library.numeric_strings import is_numeric, is_word
 from kvql_server.sql.expressions.library.operators import Skipped
+from kvql_server.sql.expressions.library.spelt_values import is_numeric, is_word
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.subquery_results import Members
