@@ -86,7 +86,12 @@ def common_type(types: Sequence[OperandType]) -> OperandType | None:
     if len(forms) < 2 or len(are_clocks) > 1 or not all(one.is_time for one in types):
         return None
     kinds = {one.times[0] if one.times else one.sql and one.sql.name for one in types}
-    kind = FULL_CLOCK if any(are_clocks) else DATE if kinds <= {DATE, MONTH, QUARTER} else TIMESTAMP
+    if any(are_clocks):
+        kind = FULL_CLOCK
+    elif kinds <= {DATE, MONTH, QUARTER}:
+        kind = DATE
+    else:
+        kind = TIMESTAMP
     if None not in forms:
         return replace(types[0], times=(kind, _COMBINED, TIMES_AS_WRITTEN))
     is_local = any(one.origin is Origin.LOCAL for one in types)
@@ -103,7 +108,12 @@ def for_alternatives(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:
     def converted(item: Item) -> Item:
         assert item.type.times is not None
         record = FileTimes(item.type.times[1])
-        convert = record.as_iso if common.times else record.sort_key if common.clock_format else record.as_timestamp
+        if common.times:
+            convert = record.as_iso
+        elif common.clock_format:
+            convert = record.sort_key
+        else:
+            convert = record.as_timestamp
         return replace(own_order.applied(builder, convert, item), type=common)
 
     return [converted(item) if item.type.times else item for item in items]
@@ -138,7 +148,11 @@ def _in_utc(builder: Builder, item: Item) -> Item:
 def _as_converted(item: Item) -> Item:
     assert item.type.times is not None
     kind, order, _ = item.type.times
-    times = (FULL_CLOCK if item.type.clock_format else DATE if kind == MONTH else kind, order, _CONVERTED)
+    if item.type.clock_format:
+        kind = FULL_CLOCK
+    elif kind == MONTH:  # a month has become its first day
+        kind = DATE
+    times = (kind, order, _CONVERTED)
     return replace(item, type=replace(item.type, times=times))
 
 
