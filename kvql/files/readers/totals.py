@@ -48,6 +48,8 @@ _SUSPECTS_MAX: Final = 5000
 _FEW_ROWS: Final = 20
 _TOLERANCE: Final = 0.01
 """How far a total may be from the sum of its rows, as a fraction."""
+_ROUNDING: Final = 0.001
+"""A total without a label that is this close to the sum of its rows needs no second column to confirm it."""
 _MANY_TERMS: Final = 10
 """A row without a label may be an inexact total if it is close to the sum of this many numbers."""
 _ODDS_MIN: Final = 10_000
@@ -455,6 +457,7 @@ class _Sums:
         """
         large = set()
         close = set()
+        is_rounded = False
         for (at, mark), found in self._sums.items():
             largest = self._largest[at, mark]
             terms = self._terms[at, mark]
@@ -464,8 +467,11 @@ class _Sums:
                 # In a series that doubles, the last number is close to the sum of the others, too.
                 if terms >= _MANY_TERMS and total > 3 * largest and math.isclose(found, total, rel_tol=_TOLERANCE):
                     close.add(total)
+                is_precise = total * 1e6 * _ROUNDING >= self._steps[at, mark]
+                if terms > 4 and total > 3 * largest and is_precise:
+                    is_rounded |= math.isclose(found, total, rel_tol=_ROUNDING)
         columns = {at for at, _ in self._sums}
-        return len(close) > 1 or (is_labelled and 2 * len(large) >= len(columns))
+        return len(close) > 1 or is_rounded or (is_labelled and 2 * len(large) >= len(columns))
 
     def matches(self, cells: Sequence[str], times: int = 1) -> int:
         """Return how many cells of a row are the sum of their column, after they are multiplied by ``times``."""
