@@ -17,15 +17,16 @@ from kvql.files.column_flow import (
     Comparand,
     FileColumn,
     Output,
+    Pairing,
     Ranking,
     Relation,
     Stored,
-    TableComparison,
     Use,
 )
 from kvql.files.description import Description
 from kvql.files.hints import add_option, join_hints
 from kvql.files.host import Session
+from kvql.files.mismatches import BOOLEAN_WORDS, Kind, kind_of, mismatches
 from kvql.files.reading import DataFile
 from kvql.files.types.date_doubts import dotted_months
 from kvql.files.undecided import Undecided, refusal
@@ -39,9 +40,7 @@ if TYPE_CHECKING:
     from kvql.files.json_numbers import Mixture
     from kvql.files.text_order import Quantities
 
-_BOOLEAN_WORDS: Final = frozenset({"true", "false", "t", "f", "yes", "no", "y", "n"})
 _UNTYPED: Final = ("", "any", "json", "jsonb")
-_NUMBERS: Final = ("integer", "decimal")
 _INFERRED: Final = (formats.CSV, formats.TSV, formats.XLSX)
 _OF_DOCUMENTS: Final = (formats.JSON, formats.JSONL, formats.YAML)
 _DATE_TYPES: Final = {DATE: "date", TIMESTAMP: "timestamptz"}
@@ -174,9 +173,12 @@ class ColumnChecks:
         elif (found := self._quantities(column)) and (not found.sorts_as_text or self._has_markers(column)):
             cause = f"cells such as {shorten(found.example)} would be sorted alphabetically, and not by their numbers"
             hint = found.hint(sql_path(path)) + as_text
-        elif self._any(column, _is_inferred_text) and (padded := text_order.padded_number(self._cells(column))):
+        elif padded := text_order.padded_number(self._cells(column)):
             cause = f"{shorten(padded)} has a leading zero, so its numbers would be sorted alphabetically"
-            hint = "if they are all numbers, " + add_option("types", "integer", name) + as_text
+            as_numbers = f"use TRY_CAST({sql_path(path)} AS numeric)"
+            if self._any(column, _is_inferred_text):
+                as_numbers = add_option("types", "integer", name)
+            hint = "if they are all numbers, " + as_numbers + as_text
         elif text_order.word_among_numbers(sample) and (word := text_order.word_among_numbers(self._cells(column))):
             cause = f"{shorten(word)} is not a number, so the numbers would be sorted alphabetically"
             hint = f"to treat such cells as NULL, use TRY_CAST({sql_path(path)} AS numeric)" + as_text
@@ -232,15 +234,6 @@ class ColumnChecks:
             hint = "if they are dates, convert them with try_strptime" + _as_text_hint(column)
             raise self._located(column.source, errors.error(errors.TYPE_MISMATCH, message, hint=hint))
 
-    def _refuse_number_as_date(self, column: FileColumn, bound: str) -> None:
-        """Raise an error if a column of numbers such as 20260115 is compared with a date, which no row would match."""
-        if self._any(column, lambda file, name: file.types.get(name) == "integer"):
-            message = f"column {short(column.name)} has numbers, but is compared with the date {shorten(bound)}"
-            hint = "compare it with a number instead"
-            if self._any(column, lambda file, _: file.format in _INFERRED):
-                hint = "if they are dates such as 20260115, " + add_option("date_format", "YYYYMMDD", column.name)
-            raise self._located(column.source, errors.error(errors.TYPE_MISMATCH, message, hint=hint))
-
     def _quantities(self, column: FileColumn) -> Quantities | None:
         """Describe a column of strings such as ``3 seasons``. A sample rules out most columns."""
         from kvql.files import text_order
@@ -275,23 +268,25 @@ class ColumnChecks:
 
     def _target_type(self, write: Stored) -> str:
         """Return the declared type of the column that is written, or an empty string."""
-        if write.target is None:
-            return ""
-        fields = self._fields(write.table)
-        if isinstance(write.target, int):
-            return [*list(fields.values())[write.target :], ""][0]
-        return fields.get(write.target, "")
+        return "" if write.target is None else _declared_type(self._fields(write.table), write.target)
 
     def refuse_mismatches(self) -> None:
-        """Raise an error if numbers in one file are matched with codes in another, which would never be equal."""
-        for sides in self._flow.matched:
-            for left, right in (sides, sides[::-1]):
-                numbers = [one for one in left if self._any(one, lambda file, name: file.types.get(name) in _NUMBERS)]
-                codes = [one for one in right if self._any(one, lambda file, name: name in file.with_digits)]
-                if numbers and codes and len(left) == len(right) == 1:
-                    message = f"column {short(numbers[0].name)} has numbers, but is compared with a column of strings"
-                    hint = "to read both as text, " + add_option("types", "text", numbers[0].name)
-                    raise self._located(numbers[0].source, errors.error(errors.TYPE_MISMATCH, message, hint=hint))
+        """Raise an error if the statement has a comparison that could never match."""
+        for column, error in mismatches(self._flow, self._files):
+            raise self._located(column.source, error)
+
+    def refuse_dates_in_arrays(self) -> None:
+        """Raise an error if the statement goes on to use the items of an array that it has made of a file's times.
+
+        The server only knows the format of a whole column, so it would compare such items as strings.
+        """
+        flow = self._flow
+        columns = flow.beside_items if flow.beside_items & flow.in_arrays else ()
+        for column in sorted(columns, key=lambda column: column.name):
+            if not column.path and self._any(column, _has_written_times):
+                message = f"the dates or times in column {short(column.name)} would be strings in an array"
+                hint = "to convert them to ISO 8601, " + add_option("date_format", "auto", column.name)
+                raise self._located(column.source, errors.error(errors.TYPE_MISMATCH, message, hint=hint))
 
     def _any(self, column: FileColumn, test: Callable[[DataFile, str], bool]) -> bool:
         return any(test(file, column.name) for file in self._files[column.source])
@@ -320,13 +315,16 @@ class ColumnChecks:
         for column, use in flow.quantities.items():
             self._refuse_text_as_number(column, use)
         types = {id(node): "boolean" for node, columns in flow.conditions if any(map(self._has_boolean_words, columns))}
-        types |= {id(one.operand): "boolean" for one in flow.beside_tables if self._meets_boolean(one)}
+        types |= {id(one.operand): "boolean" for one in flow.pairings if one.operand and self._meets_boolean(one)}
         types |= {id(node): "numeric" for node, columns in flow.numbers if self._has_only_numbers(columns)}
         types |= {id(ranking.operand): "numeric" for ranking in flow.rankings if self._needs_cast(ranking)}
         wrappers: dict[int, _Wrapper] = {key: partial(_cast, kind) for key, kind in types.items()}
         for ranking in (*flow.rankings, *flow.ranges):
             columns = () if ranking.is_sum or id(ranking.operand) in types else ranking.columns
-            if markers := {marker for column in columns for marker in self._markers_among_dates(column, ranking)}:
+            markers = {marker for column in columns for marker in self._markers_among_dates(column, ranking)}
+            if ranking.operand is not None:
+                markers |= {marker for column in columns for marker in self._markers_among_codes(column)}
+            if markers:
                 wrappers[id(ranking.operand)] = partial(_without_markers, markers)
             for column in columns:
                 self._refuse_text_order(column, ranking)
@@ -337,7 +335,6 @@ class ColumnChecks:
             elif iso := self._in_given_format(constant):
                 wrappers[id(constant.node)] = partial(_literal, iso)
         for column, bound in dates.items():
-            self._refuse_number_as_date(column, bound)
             self._refuse_text_as_date(column, bound)
         return _wrapped(statement, wrappers) if wrappers else statement
 
@@ -389,6 +386,16 @@ class ColumnChecks:
         undecided = Undecided(name, f"{shorten(stray)} is not a date", hint)
         raise self._located(column.source, refusal([undecided], ranking.use.value))
 
+    def _markers_among_codes(self, column: FileColumn) -> set[str]:
+        """Return the markers, such as ``NA``, that must become NULL if all other cells are codes such as ``01234``."""
+        if not self._is_plain_text(column) or not all(map(str.isdecimal, self._sample(column) or [""])):
+            return set()
+        from kvql.files.fields import MARKERS, strings_of
+
+        strings = set(strings_of(self._files[column.source], (column.name, *column.path)))
+        others = {string for string in strings if not string.strip().isdecimal()}
+        return others if MARKERS.issuperset(map(str.strip, others)) else set()
+
     def _needs_cast(self, ranking: Ranking) -> bool:
         """Return whether an operand has JSON strings that stand for numbers. Raise 22P02 if they may be text."""
         needs_cast = False
@@ -421,14 +428,36 @@ class ColumnChecks:
             return False
         return all(map(_is_number, self._cells(column)))
 
-    def _meets_boolean(self, comparison: TableComparison) -> bool:
-        """Return whether words such as Yes and No are compared with a table's boolean column."""
-        _, columns, tables, name = comparison
-        sampled = [cell.lower() for column in columns if self._is_plain_text(column) for cell in self._sample(column)]
-        if _BOOLEAN_WORDS.isdisjoint(sampled):
+    def boolean_columns(self) -> set[FileColumn]:
+        """Return the columns of words such as Yes and No that meet booleans where no cast fits, as in USING.
+
+        Their source must convert them for the whole statement.
+        """
+        pairings = [one for one in self._flow.pairings if one.operand is None and self._meets_boolean(one)]
+        columns = {column for one in pairings for column in one.columns if self._has_boolean_words(column)}
+        for column in columns:
+            if column.path or Use.TEXT in self._flow.uses.get(column, ()):
+                message = f"column {short(column.name)} is used both as a boolean and as a string"
+                hint = f"where it meets a boolean, use {sql_path([column.name, *column.path])}::boolean"
+                raise self._located(column.source, errors.error(errors.TYPE_MISMATCH, message, hint=hint))
+        return columns
+
+    def _meets_boolean(self, pairing: Pairing) -> bool:
+        """Return whether words such as Yes and No are compared with booleans."""
+        _, columns, other = pairing
+        if not (other.is_boolean or other.origin or other.columns):
             return False
-        kinds = {fields[name] for fields in map(self._fields, tables) if name in fields}
-        return kinds == {"boolean"} and any(map(self._has_boolean_words, columns))
+        sampled = [cell.lower() for column in columns if self._is_plain_text(column) for cell in self._sample(column)]
+        if BOOLEAN_WORDS.isdisjoint(sampled):
+            return False
+        return self._are_booleans(other) and any(map(self._has_boolean_words, columns))
+
+    def _are_booleans(self, output: Output) -> bool:
+        tables, name = output.origin or ((), None)
+        if declared := {_declared_type(self._fields(table), name) for table in tables} - {""}:
+            return declared == {"boolean"}
+        kinds = {kind_of(self._files[column.source], column) for column in output.columns}
+        return output.is_boolean or kinds == {Kind.BOOLEANS}
 
     def _has_boolean_words(self, column: FileColumn) -> bool:
         files = [file for file in self._files[column.source] if column.name in file.names]
@@ -437,7 +466,7 @@ class ColumnChecks:
         if not pieces or bool in map(type, pieces[0].values(column.name)):
             return False
         cells = {cell for piece in pieces for cell in piece.values(column.name) if type(cell) is str}
-        words = {cell for cell in cells if cell.strip().lower() in _BOOLEAN_WORDS}
+        words = {cell for cell in cells if cell.strip().lower() in BOOLEAN_WORDS}
         others = [cell for cell in cells - words if cell.strip() not in ("", *NULL_MARKERS, *GAP_MARKERS)]
         if words and others:
             message = (
@@ -463,6 +492,10 @@ def _has_clocks_with_seconds(file: DataFile, name: str) -> bool:
     """Return whether KVQL itself has taken a column for times of day, some of which have seconds."""
     is_inferred = file.options.type_of(name) is None and file.options.for_column(name).date_format is None
     return is_inferred and name in file.times and file.times[name].kind.endswith(":SS")
+
+
+def _has_written_times(file: DataFile, name: str) -> bool:
+    return name in file.times and file.times[name].spelling == TIMES_AS_WRITTEN
 
 
 def _has_periods(file: DataFile, name: str) -> bool:
@@ -495,6 +528,13 @@ def _sample_of(files: Sequence[DataFile], column: FileColumn) -> list[str]:
 
 def _is_text(kind: str) -> bool:
     return kind.startswith(("text", "varchar", "char"))
+
+
+def _declared_type(fields: Mapping[str, str], column: str | int | None) -> str:
+    """Return the type of a table's column, given by its name or position, or an empty string."""
+    if isinstance(column, int):
+        return [*list(fields.values())[column:], ""][0]
+    return fields.get(column or "", "")
 
 
 def _fields_of(session: Session, table: ast.Name | None) -> dict[str, str]:

@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql import ast
 from kvql.files.used_columns import STRING_FUNCTIONS
-from kvql.language.names import VALUE, exact
+from kvql.language.names import VALUE, exact, in_quotes
 from kvql.node import Node
 from kvql.values.date_texts import parts_of, period_of
 
@@ -35,7 +35,13 @@ _CHOOSING: Final = frozenset({
 })  # fmt: skip
 """The functions that depend on the meaning of their arguments, but also return some of them."""
 _EXTREMES: Final = ("greatest", "least", "max", "min")
-_may_be_number: Final = re.compile(r"[-+−($€£¥.,\s]*\d[\d.,'’\s]*(?:[eE][-+]?\d+)?[-)%$€£¥\s]*").fullmatch
+_ITEM: Final = ("[]",)
+"""The path of a cell that the statement has put into an array, and taken out again."""
+_PATTERN_OPERATORS: Final = ("~", "~*", "!~", "!~*", "^=")
+_PREDICATES: Final = (
+    ast.And, ast.Between, ast.Compare, ast.Exists, ast.In, ast.IsTest, ast.Like, ast.Not, ast.Or, ast.Quantified,
+)  # fmt: skip
+may_be_number: Final = re.compile(r"[-+−($€£¥.,\s]*\d[\d.,'’\s]*(?:[eE][-+]?\d+)?[-)%$€£¥\s]*").fullmatch
 _TEXT_TYPES: Final = ("text", "varchar", "character varying", "string")
 
 
@@ -62,11 +68,22 @@ class FileColumn(NamedTuple):
 Columns: TypeAlias = frozenset[FileColumn]
 
 
+class TableColumn(NamedTuple):
+    """A column of one of these tables, given by its name or its position. None stands for all columns."""
+
+    tables: tuple[ast.Name, ...]
+    name: str | int | None
+
+
 class Output(NamedTuple):
     """A column of a source or a query, with the files' columns that it shows. ``name`` is None for a table's ``*``."""
 
     name: str | None
     columns: Columns = frozenset()
+    origin: TableColumn | None = None
+    """The table's column that it shows, provided that the table declares this column."""
+    is_boolean: bool = False
+    """Whether the statement itself shows that the values are booleans, as in ``n > 1``."""
 
 
 class Relation(NamedTuple):
@@ -104,15 +121,17 @@ class Comparand(NamedTuple):
     node: ast.Expression
     text: str
     columns: Columns
+    operator: str
+    """One of ``=``, ``<>`` and ``<``. The last stands for all comparisons that depend on the order."""
 
 
-class TableComparison(NamedTuple):
-    """An operand from a file that is compared with the column ``name`` of one of these tables."""
+class Pairing(NamedTuple):
+    """Some columns of files, and the values that they are compared with or that share a column with them."""
 
-    operand: ast.Expression
+    operand: ast.Expression | None
+    """None if a cast can't be put around the columns, as in USING."""
     columns: Columns
-    tables: Sequence[ast.Name]
-    name: str
+    other: Output
 
 
 Scope: TypeAlias = tuple[Sequence[Relation], ...]
@@ -144,17 +163,38 @@ class ColumnFlow:
         self.rankings: list[Ranking] = []
         self.ranges: list[Ranking] = []
         """The operands of comparisons such as ``<``, unless they are compared with a number."""
-        self.beside_tables: list[TableComparison] = []
+        self.pairings: list[Pairing] = []
         self.constants: list[Comparand] = []
         """The strings and dates that columns are compared with."""
+        self.beside_numbers: set[FileColumn] = set()
+        """The columns that are compared with a constant number."""
+        self.searched: set[FileColumn] = set()
+        """The columns that are matched with a pattern."""
+        self.mixed: set[FileColumn] = set()
+        """The columns whose cells are combined with other values, as in ``coalesce`` or a UNION."""
+        self.in_arrays: set[FileColumn] = set()
+        """The columns whose cells are put into an array."""
+        self.beside_items: set[FileColumn] = set()
+        """The columns whose cells are used as items of an array, or are compared with such items."""
+        self._outputs: dict[int, Sequence[Output]] = {}
+        """The results of the subqueries in expressions, by their identities."""
         self._statement(statement, ())
 
     def _is_boolean(self, node: ast.Expression) -> bool:
         return type(self._constant(node)) is bool
 
+    def _is_number(self, node: ast.Expression) -> bool:
+        """Return whether an operand is a constant number, or arithmetic on such numbers as in ``2020-01-31``."""
+        if isinstance(node, ast.Chain):
+            operands = [node.first, *[operand for operator, operand in node.rest if operator in "+-*/"]]
+            return len(operands) > len(node.rest) and all(map(self._is_number, operands))
+        return type(self._constant(node)) in (int, float, Decimal)
+
     def _use(self, columns: Iterable[FileColumn], use: Use) -> None:
         for column in columns:
             self.uses.setdefault(column, []).append(use)
+            if column.path == _ITEM and use not in (Use.TEXT, Use.NULL_TEST):
+                self.beside_items.add(column._replace(path=()))
 
     # ── statements and queries ────────────────────────────────────────────────────────────────────────────────────
 
@@ -248,7 +288,7 @@ class ColumnFlow:
                 outputs += _expanded(item.expression, scope)
             else:
                 name = item.alias.text.lower() if item.alias else _name_of(item.expression)
-                outputs.append(Output(name or "", self._value(item.expression, scope)))
+                outputs.append(self._output(item.expression, scope)._replace(name=name or ""))
         return outputs
 
     def _source(self, node: Any, outer: Scope) -> list[Relation]:
@@ -260,9 +300,9 @@ class ColumnFlow:
             case ast.Source() | ast.Join():
                 name = node.namespace.text.lower()
                 own = Relation(name, self._queries[name]) if name in self._queries else self._resolve(node.namespace)
-                relations = [
-                    (own or Relation(name, [Output(None)], table=node.namespace))._replace(alias=alias or name)
-                ]
+                every_column = Output(None, origin=TableColumn((node.namespace,), None))
+                relation = own or Relation(name, [every_column], table=node.namespace)
+                relations = [relation._replace(alias=alias or name)]
                 for join in getattr(node, "joins", ()):
                     relations += self._source(join, outer)
                     self._condition(join.condition, (relations, *outer))
@@ -293,7 +333,9 @@ class ColumnFlow:
                 is_unknown = None in left_names | right_names
                 names = set(filter(None, left_names | right_names if is_unknown else left_names & right_names))
             for name in names:
-                self._match(_named([name], (relations,)), _named([name], (right,)))
+                sides = [self._output(ast.Column((in_quotes(name),)), (side,)) for side in (relations, right)]
+                self._match(sides[0].columns, sides[1].columns)
+                self._pair_outputs(sides[:1], sides[1:])
             relations = relations + right
             self._condition(step.condition, (relations, *outer))
         return relations
@@ -302,12 +344,14 @@ class ColumnFlow:
         outputs = self._statement(node.first, outer)
         for step in node.steps:
             others = self._statement(step.select, outer)
+            self._pair_outputs(outputs, others)
             if any(one.name is None for one in (*outputs, *others)) or len(others) != len(outputs):
                 others = [Output(None, _all(others))] * len(outputs)
             pairs = list(zip(outputs, others, strict=True))
             for left, right in () if step.all and step.operator == "UNION" else pairs:
                 self._match(left.columns, right.columns)
-            outputs = [Output(left.name, left.columns | right.columns) for left, right in pairs]
+            outputs = [left._replace(columns=left.columns | right.columns) for left, right in pairs]
+            self.mixed |= _all(outputs)
         return outputs
 
     # ── expressions ───────────────────────────────────────────────────────────────────────────────────────────────
@@ -326,47 +370,77 @@ class ColumnFlow:
         self._use(columns, use)
         if isinstance(node, ast.Column):
             self.numbers.append((node, columns))
+            if use is Use.COMPARE:
+                self.beside_numbers |= columns
             if not is_equality:
                 self.quantities |= dict.fromkeys(columns, use)
         return columns
+
+    def _search(self, node: ast.Expression, patterns: Sequence[Any], scope: Scope) -> None:
+        columns = self._value(node, scope)
+        self._use(columns | self._values(patterns, scope), Use.TEXT)
+        self.searched |= columns
 
     def _bounded(self, node: ast.Expression, other: ast.Expression, scope: Scope) -> Columns:
         columns = self._value(node, scope)
         constant = self._constant(other)
         bound = constant if type(constant) is str else ""
-        self._note_constant(columns, other)
+        self._note_constant(columns, other, "<")
         can_cast = not isinstance(node, ast.Row | ast.Array)
         self.ranges.append(Ranking(node if can_cast else None, columns, Use.COMPARE, bound=bound))
         return columns
 
-    def _compared(self, node: Any, others: Sequence[Any], scope: Scope) -> Columns:
+    def _compared(self, node: Any, others: Sequence[Any], scope: Scope, operator: str) -> Columns:
         columns = self._value(node, scope)
         for other in others:
-            self._note_constant(columns, other)
-        operand = _only_item(node)
-        if columns and isinstance(operand, ast.Column) and len(others) == 1:
-            name = _name_of(_only_item(others[0]))
-            if name and (tables := self._tables_of(others[0], scope)):
-                self.beside_tables.append(TableComparison(operand, columns, tables, name))
+            self._note_constant(columns, other, operator)
         return columns
 
-    def _tables_of(self, node: ast.Column | ast.Select, scope: Scope) -> list[ast.Name]:
-        """Return the tables that a column, or a subquery's only column, may belong to. Return none if in doubt."""
-        if isinstance(node, ast.Select):
-            is_plain = isinstance(node.source, ast.Source) and not node.source.joins and node.with_ is None
-            return self._tables_of(_only_item(node), (self._source(node.source, ()),)) if is_plain else []
-        *qualifier, name = [exact(part).lower() for part in node.parts]
-        relations = [one for level in scope for one in level if qualifier in ([], [one.alias])]
-        others = [output for one in relations if one.table is None for output in one.outputs]
-        is_shadowed = any(output.name in (name, None) for output in others)
-        return [] if is_shadowed else [one.table for one in relations if one.table is not None]
+    def _output(self, node: Any, scope: Scope) -> Output:
+        """Note the uses inside an expression, and describe its result."""
+        columns = self._value(node, scope)
+        return self._described(node, scope)._replace(columns=columns)
 
-    def _note_constant(self, columns: Columns, other: ast.Expression) -> None:
+    def _described(self, node: Any, scope: Scope) -> Output:
+        """Describe the result of an expression without noting any uses. Subqueries must have been visited."""
+        match node:
+            case ast.Column(parts):
+                return _column(parts, scope)
+            case ast.Subquery(query) if len(outputs := self._outputs.get(id(query), ())) == 1:
+                return outputs[0]
+            case ast.Call("coalesce" | "ifnull", (first, *_)):
+                return self._described(first, scope)
+            case ast.Cast(_, kind) | ast.TryCast(_, kind):
+                return Output("", is_boolean=kind.name.lower() in ("bool", "boolean"))
+        return Output("", is_boolean=isinstance(node, _PREDICATES) or self._is_boolean(node))
+
+    def _pair(self, left: Any, right: Any, scope: Scope) -> None:
+        """Note which values meet in a comparison. Each side is an expression or a row, or a query on the right."""
+        nodes = _items_of(left), _items_of(right)
+        own = [self._described(one, scope) for one in nodes[0]]
+        others = self._outputs.get(id(right)) or [self._described(one, scope) for one in nodes[1]]
+        self._pair_outputs(own, others, nodes)
+
+    def _pair_outputs(
+        self, left: Sequence[Output], right: Sequence[Output], nodes: tuple[Sequence[Any], Sequence[Any]] = ((), ())
+    ) -> None:
+        """Note which values meet in two rows. ``nodes`` has the expressions of each row, if it has any."""
+        for own, others, operands in ((left, right, nodes[0]), (right, left, nodes[1])):
+            others = _by_position(others, len(own))
+            if len(own) != len(others) or any(one.name is None for one in (*own, *others)):
+                continue
+            for at, output in enumerate(own):
+                operand = operands[at] if len(operands) == len(own) else None
+                if output.columns:
+                    can_cast = isinstance(operand, ast.Column | ast.Call | ast.Subquery)
+                    self.pairings.append(Pairing(operand if can_cast else None, output.columns, others[at]))
+
+    def _note_constant(self, columns: Columns, other: ast.Expression, operator: str) -> None:
         """Note that some columns are compared with another operand, if that is a constant string or date."""
         is_typed = isinstance(other, ast.Cast) and other.type.name.lower().startswith(("date", "timestamp"))
         constant = self._constant(other.operand if isinstance(other, ast.Cast) and is_typed else other)
         if isinstance(constant, str | date) and columns:
-            self.constants.append(Comparand(other, str(constant), columns))
+            self.constants.append(Comparand(other, str(constant), columns, operator))
 
     def _rank(self, node: ast.Expression | None, columns: Columns, use: Use, *, is_sum: bool = False) -> None:
         name = _name_of(node)
@@ -392,38 +466,58 @@ class ColumnFlow:
                 return _named([exact(part) for part in parts], scope)
             case ast.Index(ast.Column((word,)), ast.Literal(str(name))) if word.lower() == VALUE:
                 return _named([VALUE, name], scope)
+            case ast.Index(array) | ast.Call("unnest", (array,)):
+                columns = self._value(array, scope)
+                self._use(columns | self._value(getattr(node, "index", None), scope), Use.COMPUTE)
+                return frozenset(column._replace(path=_ITEM) for column in columns & self.in_arrays)
             case ast.Star():
                 return _all(_expanded(node, scope)) if node.qualifier else frozenset()
             case ast.Select():
-                return _all(self._statement(node, scope))
-            case ast.Subquery(query) | ast.ArraySubquery(query):
+                self._outputs[id(node)] = self._statement(node, scope)
+                return _all(self._outputs[id(node)])
+            case ast.Subquery(query):
                 return self._value(query, scope)
+            case ast.ArraySubquery(query):
+                return self._collected(self._value(query, scope))
             case ast.Exists(query):
                 self._value(query, scope)
             case ast.JsonObject(members):
-                return self._values([value for _, value in members], scope)
-            case ast.JsonArray(items) | ast.Array(items) | ast.Row(items):
-                return self._values(items, scope)
+                return self._mixed(self._values([value for _, value in members], scope))
+            case ast.JsonArray(items) | ast.Array(items):
+                return self._collected(self._values(items, scope))
+            case ast.Row(items):
+                return self._mixed(self._values(items, scope))
             case ast.Call(name, arguments) if name in _PASSING:
-                return self._values(arguments, scope)
+                return self._mixed(self._values(arguments, scope))
             case ast.Call(name, arguments) if name in _CHOOSING:
                 self._operation(node, scope)
                 operands = [self._value(argument, scope) for argument in arguments]
                 for argument, columns in zip(arguments, operands, strict=True) if name in _EXTREMES else ():
                     self._rank(argument, columns, Use.COMPUTE)
-                return frozenset().union(*operands)
+                columns = frozenset[FileColumn]().union(*operands)
+                if name == "array_agg":
+                    return self._collected(columns)
+                return self._mixed(columns) if len(arguments) > 1 else columns
             case ast.Call("nullif", (operand, ast.Literal(str()))):
                 return self._value(operand, scope)
             case ast.Case(operand, whens, otherwise):
                 for when, _ in whens:
                     self._condition(when if operand is None else ast.Compare("=", operand, when), scope)
-                return self._values([otherwise, *[then for _, then in whens]], scope)
+                return self._mixed(self._values([otherwise, *[then for _, then in whens]], scope))
             case _:
                 self._operation(node, scope)
         return frozenset()
 
     def _values(self, nodes: Iterable[Any], scope: Scope) -> Columns:
         return frozenset(column for node in nodes for column in self._value(node, scope))
+
+    def _mixed(self, columns: Columns) -> Columns:
+        self.mixed |= columns
+        return columns
+
+    def _collected(self, columns: Columns) -> Columns:
+        self.in_arrays |= columns
+        return self._mixed(columns)
 
     def _operation(self, node: Any, scope: Scope) -> None:
         match node:
@@ -438,34 +532,47 @@ class ColumnFlow:
                 self._condition(operand, scope)
             case ast.Compare(_, other, operand) if self._is_boolean(other):
                 self._condition(operand, scope)
-            case ast.Compare("=" | "<>" | "!=", operand, other) if _is_word(other):
-                self._use(self._compared(operand, [other], scope), Use.TEXT)
-            case ast.Compare("=" | "<>" | "!=", other, operand) if _is_word(other):
-                self._use(self._compared(operand, [other], scope), Use.TEXT)
+            case ast.Compare(operator, operand, pattern) if operator in _PATTERN_OPERATORS:
+                self._search(operand, [pattern], scope)
+            case ast.Like(operand, pattern):
+                self._search(operand, [pattern, node.escape], scope)
+            case ast.Compare("=" | "<>" as operator, operand, other) if _is_word(other):
+                self._use(self._compared(operand, [other], scope, operator), Use.TEXT)
+            case ast.Compare("=" | "<>" as operator, other, operand) if _is_word(other):
+                self._use(self._compared(operand, [other], scope, operator), Use.TEXT)
             case ast.In(operand, items) if items and all(map(_is_word, items)):
-                self._use(self._compared(operand, items, scope), Use.TEXT)
-            case ast.Compare(operator, operand, other) if _is_number(other):
+                self._use(self._compared(operand, items, scope, _operator_of(node)), Use.TEXT)
+            case ast.Compare(operator, operand, other) if self._is_number(other):
                 self._number(operand, scope, Use.COMPARE, is_equality=operator == "=")
-            case ast.Compare(operator, other, operand) if _is_number(other):
+            case ast.Compare(operator, other, operand) if self._is_number(other):
                 self._number(operand, scope, Use.COMPARE, is_equality=operator == "=")
-            case ast.In(operand, items) if items and all(map(_is_number, items)):
+            case ast.In(operand, items) if items and all(map(self._is_number, items)):
                 self._number(operand, scope, Use.COMPARE, is_equality=not node.negated)
-            case ast.Between(operand, low, high) if _is_number(low) and _is_number(high):
+            case ast.Between(operand, low, high) if self._is_number(low) and self._is_number(high):
                 self._number(operand, scope, Use.COMPARE)
             case ast.Compare("<" | "<=" | ">" | ">=", left, right):
                 self._match(self._bounded(left, right, scope), self._bounded(right, left, scope))
             case ast.Between():
                 sides = [self._bounded(operand, node.low, scope) for operand in (node.operand, node.low, node.high)]
                 self._use(frozenset[FileColumn]().union(*sides), Use.COMPARE)
-                self._note_constant(sides[0], node.high)
+                self._note_constant(sides[0], node.high, "<")
             case ast.Compare(_, left, right) | ast.Quantified(_, left, right):
-                self._match(self._compared(left, [right], scope), self._compared(right, [left], scope))
+                columns = self._compared(left, [right], scope, _operator_of(node))
+                others = self._compared(right, [left], scope, _operator_of(node))
+                self._match(columns, others)
+                if isinstance(node, ast.Compare) or isinstance(right, ast.Select):
+                    self._pair(left, right, scope)
+                elif others:
+                    self.beside_items |= columns | others
             case ast.In(operand, items):
-                columns = self._compared(operand, items or [node.select], scope)
-                self._match(columns, self._values(items, scope) | self._compared(node.select, [operand], scope))
+                columns = self._compared(operand, items, scope, _operator_of(node))
+                others = self._values(items, scope) | self._compared(node.select, [operand], scope, _operator_of(node))
+                self._match(columns, others)
+                if node.select or len(items) == 1:  # several items may have different types
+                    self._pair(operand, node.select or items[0], scope)
             case ast.Cast(_, kind) | ast.TryCast(_, kind):
                 self._operands(node, scope, Use.TEXT if kind.name.lower() in _TEXT_TYPES else Use.CAST)
-            case ast.Like() | ast.Chain(rest=(("||", _), *_)):
+            case ast.Chain(rest=(("||", _), *_)):
                 self._operands(node, scope, Use.TEXT)
             case ast.Chain(first, rest):
                 columns = self._values([first, *[operand for _, operand in rest]], scope)
@@ -495,16 +602,28 @@ def _is_word(node: ast.Expression) -> bool:
     if not isinstance(node, ast.Literal) or type(node.value) is not str:
         return False
     text = node.value.strip()
-    return not (_may_be_number(text) or parts_of(text) or period_of(text))
+    return not (may_be_number(text) or parts_of(text) or period_of(text))
 
 
-def _is_number(node: ast.Expression) -> bool:
-    return isinstance(node, ast.Literal) and type(node.value) in (int, float, Decimal)
+def _operator_of(node: ast.Compare | ast.Quantified | ast.In) -> str:
+    """Return ``<>`` for a comparison that is true for different values, and ``=`` for any other."""
+    is_negated = node.negated if isinstance(node, ast.In) else node.operator in ("<>", "IS DISTINCT FROM")
+    return "<>" if is_negated else "="
 
 
-def _only_item(node: Any) -> Any:
-    """Return the expression that a subquery with one column selects. Return any other node unchanged."""
-    return node.items[0].expression if isinstance(node, ast.Select) and len(node.items) == 1 else node
+def _items_of(node: Any) -> Sequence[Any]:
+    """Return the expressions of a row, or those that a query selects. Any other node is a row of one expression."""
+    if isinstance(node, ast.Select):
+        return [item.expression for item in node.items]
+    return node.items if isinstance(node, ast.Row) else [node]
+
+
+def _by_position(outputs: Sequence[Output], count: int) -> Sequence[Output]:
+    """Return a column for each position if the outputs are a table's ``*``. Return any others unchanged."""
+    match outputs:
+        case [Output(origin=TableColumn(tables, None))]:
+            return [Output("", origin=TableColumn(tables, at)) for at in range(count)]
+    return outputs
 
 
 def _name_of(node: Any) -> str | None:
@@ -516,7 +635,8 @@ def _all(outputs: Iterable[Output]) -> Columns:
 
 
 def _renamed(outputs: Sequence[Output], names: Sequence[ast.Name]) -> Sequence[Output]:
-    renamed = [Output(name.text.lower(), output.columns) for name, output in zip(names, outputs, strict=False)]
+    pairs = zip(names, _by_position(outputs, len(names)), strict=False)
+    renamed = [output._replace(name=name.text.lower()) for name, output in pairs]
     return [*renamed, *outputs[len(names) :]]
 
 
@@ -525,6 +645,29 @@ def _expanded(star: ast.Star, scope: Scope) -> list[Output]:
     relations = [one for one in scope[0] if qualifier in ("", one.alias) or (qualifier == VALUE and one.has_pairs)]
     excluded = {name.text.lower() for name in star.excluded}
     return [output for one in relations for output in one.outputs if output.name not in excluded] or [Output(None)]
+
+
+def _column(parts: Sequence[str], scope: Scope) -> Output:
+    """Describe the column that a name refers to. Its origin has the tables that may declare it."""
+    path = [exact(part) for part in parts]
+    *qualifier, name = map(str.lower, path)
+    columns = _named(path, scope)
+    tables: list[ast.Name] = []
+    for relations in scope:
+        outputs = [output for one in relations if qualifier in ([], [one.alias]) for output in one.outputs]
+        named = [output for output in outputs if output.name == name]
+        if named and not tables:
+            return named[0]._replace(columns=columns)
+        if named:  # a table of an inner query comes first, if it has such a column
+            break
+        for output in outputs:
+            if output.name is None and output.origin is None:
+                return Output(name, columns)
+            if output.name is None and output.origin is not None:
+                tables += output.origin.tables
+        if qualifier and outputs:
+            break
+    return Output(name, columns, TableColumn(tuple(tables), name) if tables else None)
 
 
 def _named(parts: Sequence[str], scope: Scope) -> Columns:

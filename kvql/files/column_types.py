@@ -88,11 +88,31 @@ def value_types(rows: Input) -> dict[str, set[Type]]:
     return types
 
 
-def typed_source(node: ast.File, files: Sequence[DataFile]) -> tuple[ast.Derived, dict[str, Notice]]:
+def with_booleans(node: ast.File, booleans: Collection[str]) -> ast.Derived:
+    """Return a subquery that converts the words in some columns of an opened file, such as Yes and No, to booleans."""
+    items = []
+    for name in node.rows.message.columns:
+        column = ast.Column((in_quotes(name),))
+        items.append(ast.Item(_as_boolean(column) if name in booleans else column, ast.Name(name)))
+    return _subquery(node, items)
+
+
+def _as_boolean(column: ast.Expression) -> ast.Expression:
+    return ast.TryCast(column, ast.TypeName("boolean"))  # markers such as NA become NULL
+
+
+def _subquery(node: ast.File, items: Sequence[ast.Item]) -> ast.Derived:
+    inner = changed(node, alias=None, columns=())
+    return ast.Derived(ast.Select(tuple(items), source=inner), node.alias, node.columns, span=node.span)
+
+
+def typed_source(
+    node: ast.File, files: Sequence[DataFile], booleans: Collection[str]
+) -> tuple[ast.Derived, dict[str, Notice]]:
     """Return a subquery that casts each column of an opened file to its type, and any notices by column.
 
     CREATE TABLE … AS then declares these types. A column with values of several types isn't cast, and so
-    becomes ``any``.
+    becomes ``any``. The words in the columns ``booleans`` are converted as in ``with_booleans``.
     """
     rows: Input = node.rows
     times = {rows.message.columns[one.column]: one for one in rows.message.times}
@@ -105,7 +125,7 @@ def typed_source(node: ast.File, files: Sequence[DataFile]) -> tuple[ast.Derived
             sql = _SQL_NAMES[min(types)]
         if sql == "integer" and not _fits_32_bits(rows, name):
             sql = "bigint"
-        cast = None
+        cast = _as_boolean(column) if name in booleans else None
         if name in times and times[name].kind in (DATE, TIMESTAMP) and types == {Type.TEXT}:
             cast, invalid = _as_times(rows, times[name], column)
             if invalid:
@@ -113,8 +133,7 @@ def typed_source(node: ast.File, files: Sequence[DataFile]) -> tuple[ast.Derived
         if cast is None and sql is not None:
             cast = ast.Cast(column, ast.TypeName(sql))
         items.append(ast.Item(cast or column, ast.Name(name)))
-    inner = changed(node, alias=None, columns=())
-    return ast.Derived(ast.Select(tuple(items), source=inner), node.alias, node.columns, span=node.span), notices
+    return _subquery(node, items), notices
 
 
 def _fits_32_bits(rows: Input, name: str) -> bool:

@@ -20,7 +20,7 @@ from kvql.errors import Error, Reason
 from kvql.files import formats
 from kvql.files.column_checks import ColumnChecks, relation_of
 from kvql.files.column_flow import ColumnFlow, Relation
-from kvql.files.column_types import declare_numbers, typed_source
+from kvql.files.column_types import declare_numbers, typed_source, with_booleans
 from kvql.files.further_options import with_further_options
 from kvql.files.habits import habit_notices
 from kvql.files.hints import Clause, add_option, clauses_in, join_hints
@@ -68,10 +68,17 @@ class _Opened:
     """The columns whose notices are reported."""
     type_notices: dict[str, Notice] = field(default_factory=dict)
     """The notices of the option ``typed``, by column."""
+    booleans: set[str] = field(default_factory=set)
+    """The columns whose words, such as Yes and No, are converted to booleans."""
 
     @property
     def typed(self) -> bool | None:
         return next(iter(self.files.values())).options.typed
+
+    @property
+    def has_casts(self) -> bool:
+        """Whether the statement reads the files through a subquery, which names every column."""
+        return bool(self.typed or self.booleans)
 
     def convert_dates(self, name: str) -> None:
         """Give a column's dates in ISO 8601, as IMPORT does. With ``typed``, a cast converts them instead."""
@@ -123,7 +130,7 @@ class Files:
                 if is_local:
                     rows.lend()
                 else:
-                    rows.pack(range(len(rows.message.columns)) if opened.typed else sorted(opened.named))
+                    rows.pack(range(len(rows.message.columns)) if opened.has_casts else sorted(opened.named))
         except BaseException:
             self.close()
             raise
@@ -228,8 +235,11 @@ class Files:
             self._inputs[cast(ast.File, column.source)].rows.declare_times(column.name, *form)
         checks.refuse_undecided()
         checks.refuse_mismatches()
+        checks.refuse_dates_in_arrays()
         for column in checks.stored_dates():
             self._inputs[cast(ast.File, column.source)].convert_dates(column.name)
+        for column in checks.boolean_columns():
+            self._inputs[cast(ast.File, column.source)].booleans.add(column.name)
         checked: ast.Statement = checks.with_casts(statement)
         return checked
 
@@ -243,8 +253,10 @@ class Files:
         opened.used |= used_columns(self._whole, node, alias, columns)
         ready: ast.File = changed(node, alias=alias, rows=opened.rows)
         if opened.typed and not node.is_described:
-            typed, opened.type_notices = typed_source(ready, list(opened.files.values()))
+            typed, opened.type_notices = typed_source(ready, list(opened.files.values()), opened.booleans)
             return typed
+        if opened.booleans and not node.is_described:
+            return with_booleans(ready, opened.booleans)
         return ready
 
     def _input(self, node: ast.File, name: str, written: ast.File) -> _Opened:

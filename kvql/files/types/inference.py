@@ -277,7 +277,10 @@ class ColumnInference:
         has_codes = self._seen.has_codes or has_identifiers or bool(sorts & {PLUS, Spelling.CODE})
         if spellings and 2 * self._seen.dates >= self._seen.of[TEXT] > 0:
             cause = f"it has both dates and numbers, such as {self._seen.example(spellings)}"
-            return self._undecided(Undecided(self._name, cause, self._text_hint()))
+            as_numbers = f"to treat the dates as NULL, use TRY_CAST({sql_path([self._name])} AS numeric)"
+            has_plain_numbers = spellings <= {Spelling.WHOLE, Spelling.POINT} and not any(self._seen.units)
+            value_hint = as_numbers if has_plain_numbers and self._seen.count(spellings) > self._seen.dates else ""
+            return self._undecided(Undecided(self._name, cause, self._text_hint(), value_hint=value_hint))
         if spellings and 2 * self._seen.count(spellings) >= total and not (are_integers and has_codes):
             return self._undecided(self._unclear_numbers(sorts, numeric, mark))
         if self._is_partly_padded(sorts):
