@@ -16,7 +16,7 @@ from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files import formats
 from kvql.files.column_checks import ColumnChecks, relation_of
-from kvql.files.column_flow import ColumnFlow, Relation
+from kvql.files.column_flow import ColumnFlow, FileColumn, Relation
 from kvql.files.column_notices import ColumnNotice, summarised
 from kvql.files.column_types import declare_numbers
 from kvql.files.further_options import with_further_options
@@ -26,7 +26,7 @@ from kvql.files.host import Host
 from kvql.files.reading import DataFile
 from kvql.files.source import PACKED_ENDINGS, Source
 from kvql.files.source_hints import in_source, with_options
-from kvql.files.used_columns import used_fields
+from kvql.files.used_columns import column_paths, used_fields
 from kvql.language.names import counted
 from kvql.node import found
 from kvql.parser import parse
@@ -102,6 +102,8 @@ class Opened:
         self._unreported: list[ColumnNotice] = []
         """The notices about columns that no statement has used yet."""
         self._reported_habits: set[Notice] = set()
+        self._assigned: set[str] = set()
+        """The lower-case names that statements have assigned to. These columns may no longer have the file's types."""
         self._closing = ExitStack()
         self._stamp = self._stamp_now()
         name = ast.Name(namespace_of(path))
@@ -197,10 +199,20 @@ class Opened:
 
         if isinstance(statement, ast.Export) and file.other_sheets and not found(statement, ast.File):
             raise located(None, copy(file.other_sheets))
-        flow = ColumnFlow(statement, resolve, lambda node: type(getattr(node, "value", None)) is bool)
+        flow = ColumnFlow(statement, resolve, lambda node: getattr(node, "value", None))
+        flow.mixed |= {FileColumn(self.path, name) for name in file.names if name.lower() in self._assigned}
+        targets = tuple(assignment.target for assignment in found(statement, ast.Assignment))
+        self._assigned.update(*column_paths(targets))
         checks = ColumnChecks(flow, {self.path: [file]}, self._client, located)
+        if self._stamp != self._stamp_now():  # EXPORT has replaced the file, so its cells can't be read again
+            checks.refuse_undecided()
+            return statement
+        if checks.find_parquet_dates():
+            self.store.declare_times(file.times)
         checks.refuse_undecided()
-        prepared: ast.Statement = checks.with_casts(statement) if self._stamp == self._stamp_now() else statement
+        checks.refuse_mismatches()
+        checks.refuse_dates_in_arrays()
+        prepared: ast.Statement = checks.with_casts(statement)
         return prepared
 
     def _statement_notices(self, statement: ast.Statement) -> list[Notice]:

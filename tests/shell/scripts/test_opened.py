@@ -79,6 +79,45 @@ def test_a_write_gets_a_notice_that_the_file_is_unchanged(kvql: Kvql, tmp_path: 
     assert ((tmp_path / "orders.csv").read_bytes() == ORDERS) == ("EXPORT" not in text)
 
 
+SPELLINGS = {
+    "answer": ["Yes", "No", "Maybe"],
+    "length": ["3 seasons", "12 seasons", "1 season"],
+    "weekday": ["Tue 12/03/2019", "Wed 01/15/2020", "Thu 01/16/2020"],
+    "price": ["9", "120", "closed"],
+    "day": ["1/15/2020", "12/3/2019", "2/20/2020"],
+    "fee": ["$9.00", "$120.00", "$5.50"],
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("ending", ["csv", "json", "parquet"])
+def test_a_target_is_checked_like_a_file_after_from(kvql: Kvql, tmp_path: Path, ending: str) -> None:
+    import duckdb
+
+    columns = ", ".join([f"unnest({cells}) AS {name}" for name, cells in SPELLINGS.items()])
+    with duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False}) as duck:
+        duck.execute(f"COPY (SELECT unnest([1, 2, 3]) AS id, {columns}) TO '{tmp_path}/d.{ending}'")
+    clauses = ["WHERE {0} > 8", "WHERE 8 < {0}", "WHERE {0} = '{1}'", "WHERE {0} >= '2020-01-01'", "ORDER BY {0}"]
+    clauses = [clause.format(name, cells[-1]) for name, cells in SPELLINGS.items() for clause in clauses]
+
+    def outcomes(target: str, source: str) -> tuple[str, list[str]]:
+        script = "".join([f"SELECT {at}, id FROM {source} {clause};" for at, clause in enumerate(clauses)])
+        done = kvql(target, "--continue", "--no-header", "-c", script)
+        return done.stdout, re.findall(r"ERROR (\w+)", done.stderr)
+
+    rows, errors = outcomes(":memory:", f"'d.{ending}'")
+    assert rows and errors
+    assert outcomes(f"d.{ending}", "d") == (rows, errors)
+
+
+@pytest.mark.long
+def test_an_update_can_change_the_type_of_a_column(kvql: Kvql, tmp_path: Path) -> None:
+    (tmp_path / "orders.csv").write_bytes(ORDERS)
+    query = "SELECT city WHERE id LIKE '%2'"
+    assert "42804" in kvql("orders.csv", "-c", query).stderr
+    assert kvql("orders.csv", "-c", "UPDATE orders SET id = 'o' || id", "-c", query).stdout.endswith("city\nBonn\n")
+
+
 @pytest.mark.long
 def test_folders_stay_stores(kvql: Kvql, tmp_path: Path) -> None:
     assert kvql("./x.csv", "--create", "-c", "PUT a 1").returncode == 0
