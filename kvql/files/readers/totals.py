@@ -457,7 +457,8 @@ class _Sums:
         """
         large = set()
         close = set()
-        is_rounded = False
+        rounded = set()
+        highest = set()
         for (at, mark), found in self._sums.items():
             largest = self._largest[at, mark]
             terms = self._terms[at, mark]
@@ -468,9 +469,13 @@ class _Sums:
                 if terms >= _MANY_TERMS and total > 3 * largest and math.isclose(found, total, rel_tol=_TOLERANCE):
                     close.add(total)
                 is_precise = total * 1e6 * _ROUNDING >= self._steps[at, mark]
-                if terms > 4 and total > 3 * largest and is_precise:
-                    is_rounded |= math.isclose(found, total, rel_tol=_ROUNDING)
+                if terms > 4 and total > 3 * largest and is_precise and math.isclose(found, total, rel_tol=_ROUNDING):
+                    rounded.add(at)
+                if total > largest:
+                    highest.add(at)
         columns = {at for at, _ in self._sums}
+        # The other cells of a total may be averages. If one is the highest without being a sum, the row is data.
+        is_rounded = bool(rounded) and rounded == highest
         return len(close) > 1 or is_rounded or (is_labelled and 2 * len(large) >= len(columns))
 
     def matches(self, cells: Sequence[str], times: int = 1) -> int:
