@@ -322,6 +322,8 @@ class Builder(CodeWriter):
             return assignments.for_field(self, item, field)
         # columns can have values that KVQL's rules would not store: JSON scalars, and NaN
         source = item.type.declared if item.type.origin in (Origin.JSONB, Origin.FLOAT_COLUMN) else None
+        if item.type.is_json and Type.TEXT in item.types and named(field.type).name in ("json", "jsonb"):
+            source = item.type.sql  # a JSON string, whose content the column must not read as JSON
         if source is None or (adapt := adapter(source, field, self.rules.for_operands((item.type,)))) is None:
             return item
         self.settle(item)

@@ -16,8 +16,9 @@ from kvql import errors
 from kvql.language.names import RESERVED, VALUE, exact, part
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
+from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.scope import without
-from kvql_server.sql.expressions.trees import Node, Slot
+from kvql_server.sql.expressions.trees import Node, Reference, Slot
 from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.planning.names import Member, Named, Names, NeedsRows, Pairs
 
@@ -122,7 +123,9 @@ class Stars:
             return [(name, node)]
         out: list[Named] = []
         for field in found.names:
-            inner = one._replace(found=one.found._replace(path=(*one.found.path, field), declared=None))
+            path = (*one.found.path, field)
+            seen = self._type_of_field(one, path)
+            inner = one._replace(found=one.found._replace(path=path, declared=None, seen=seen))
             out.append((field, nodes.named(inner._replace(parts=[*one.parts, part(field)]))))
         self.fields += [field for _, field in out]
         if not found.has_others:
@@ -130,3 +133,10 @@ class Stars:
         kind = nodes.operator(pb.OP_CALL, [node], "jsonb_typeof")
         is_other = nodes.operator(pb.OP_DISTINCT, [kind, nodes.constant("object")])
         return [(name, nodes.operator(pb.OP_CASE, [is_other, node], arity=1)), *out]
+
+    def _type_of_field(self, parent: Reference, path: tuple[str, ...]) -> OperandType | None:
+        """Return the type of a field that a star finds inside ``parent``, if it has one."""
+        owner = next((member for member in self._names.members if parent.slot in member.slots), None)
+        if not isinstance(owner, Pairs):
+            return None
+        return owner.table.file_types.get(path) if parent.found.seen is None else owner.seen(path)

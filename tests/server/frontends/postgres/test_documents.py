@@ -51,3 +51,23 @@ def test_no_value_is_lost_when_its_type_changes(clients):
     assert read("n AS again") == ("text", ["five"])
     listed = "SELECT column_name, data_type FROM information_schema.columns WHERE table_name = 'docs' ORDER BY 1"
     assert reader.execute(listed).fetchall() == [("key", "text"), ("n", "text"), ("value", "jsonb")]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("clients", ["folder"], indirect=True)
+@pytest.mark.parametrize("is_binary", [False, True])
+def test_a_star_gives_fields_the_types_that_their_names_give(clients, is_binary):
+    client, _ = clients
+    client.execute("CREATE NAMESPACE docs")
+    client.execute("""INSERT INTO docs VALUES ('a', {"n": 1, "s": "12", "m": "5"}), ('b', {"n": 2.5, "m": 5})""")
+
+    def read(query):
+        cursor = client.execute(query, binary=is_binary)
+        return [column.type_display for column in cursor.description], cursor.fetchall()
+
+    expected = (["numeric", "text", "jsonb"], [(1, "12", "5"), (Decimal("2.5"), None, 5)])
+    assert read("SELECT n, s, m FROM docs") == expected
+    assert read("SELECT value.* FROM docs") == expected
+    client.execute("CREATE TABLE copied AS SELECT value.* FROM docs")
+    client.execute("CREATE TABLE named AS SELECT n, s, m FROM docs")
+    assert read("SELECT * FROM copied") == read("SELECT * FROM named")
