@@ -12,6 +12,7 @@ from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files import formats
 from kvql.files.column_flow import (
+    ITEM,
     ColumnFlow,
     Columns,
     Comparand,
@@ -26,7 +27,7 @@ from kvql.files.column_flow import (
 from kvql.files.description import Description
 from kvql.files.hints import add_option, join_hints
 from kvql.files.host import Session
-from kvql.files.mismatches import BOOLEAN_WORDS, Kind, kind_of, mismatches
+from kvql.files.mismatches import BOOLEAN_WORDS, Kind, has_only, mismatches, numbers_beside_codes
 from kvql.files.reading import DataFile
 from kvql.files.types.date_doubts import dotted_months
 from kvql.files.undecided import Undecided, refusal
@@ -276,12 +277,15 @@ class ColumnChecks:
             raise self._located(column.source, error)
 
     def refuse_dates_in_arrays(self) -> None:
-        """Raise an error if the statement goes on to use the items of an array that it has made of a file's times.
+        """Raise an error if the statement compares or sorts the items of an array that it has made of a file's times.
 
         The server only knows the format of a whole column, so it would compare such items as strings.
         """
         flow = self._flow
-        columns = flow.beside_items if flow.beside_items & flow.in_arrays else ()
+        ranked = [column for ranking in (*flow.rankings, *flow.ranges) for column in ranking.columns]
+        columns = {column._replace(path=()) for column in ranked if column.path == ITEM}
+        if flow.beside_items & flow.in_arrays:
+            columns |= flow.beside_items
         for column in sorted(columns, key=lambda column: column.name):
             if not column.path and self._any(column, _has_written_times):
                 message = f"the dates or times in column {short(column.name)} would be strings in an array"
@@ -307,18 +311,35 @@ class ColumnChecks:
                 raise self._located(column.source, errors.error(errors.INVALID, message, hint=hint))
         return list(converted)
 
-    def with_casts(self, statement: Any) -> Any:
+    def _types_of_stored_dates(self) -> dict[int, str]:
+        """Return a type for each column of dates that is stored without a declared one, by its node's identity."""
+        types: dict[int, str] = {}
+        for write in self._flow.stored:
+            for column in write.columns - self._flow.mixed if write.operand else ():
+                [file] = self._files[column.source]
+                is_written = column.name in file.date_converters and not column.path
+                kind = _DATE_TYPES.get(file.times[column.name].kind) if is_written else None
+                if kind and self._target_type(write) in _UNTYPED:
+                    types[id(write.operand)] = kind
+        return types
+
+    def with_casts(self, statement: Any, *, casts_stored_dates: bool = False) -> Any:
         """Return the statement with a cast around each column of strings that it clearly uses as another type: words
         such as Yes and No as booleans, and zero-padded digits such as 07 or JSON strings such as "12.5" as numbers.
-        Raise 22P02 if a cell doesn't fit that type. Markers among dates in strings become NULL where order matters."""
+        Raise 22P02 if a cell doesn't fit that type. Markers among dates in strings become NULL where order matters.
+
+        ``casts_stored_dates`` is for the shell's target, which can't convert the ``stored_dates`` for one statement.
+        """
         flow = self._flow
         for column, use in flow.quantities.items():
             self._refuse_text_as_number(column, use)
         types = {id(node): "boolean" for node, columns in flow.conditions if any(map(self._has_boolean_words, columns))}
-        types |= {id(one.operand): "boolean" for one in flow.pairings if one.operand and self._meets_boolean(one)}
+        types |= dict.fromkeys(self._boolean_operands(), "boolean")
         types |= {id(node): "numeric" for node, columns in flow.numbers if self._has_only_numbers(columns)}
         types |= {id(ranking.operand): "numeric" for ranking in flow.rankings if self._needs_cast(ranking)}
         wrappers: dict[int, _Wrapper] = {key: partial(_cast, kind) for key, kind in types.items()}
+        if casts_stored_dates:
+            wrappers |= {key: partial(_as_stored, kind) for key, kind in self._types_of_stored_dates().items()}
         for ranking in (*flow.rankings, *flow.ranges):
             columns = () if ranking.is_sum or id(ranking.operand) in types else ranking.columns
             markers = {marker for column in columns for marker in self._markers_among_dates(column, ranking)}
@@ -388,12 +409,14 @@ class ColumnChecks:
 
     def _markers_among_codes(self, column: FileColumn) -> set[str]:
         """Return the markers, such as ``NA``, that must become NULL if all other cells are codes such as ``01234``."""
-        if not self._is_plain_text(column) or not all(map(str.isdecimal, self._sample(column) or [""])):
+        has_own_markers = self._any(column, lambda file, name: file.options.for_column(name).null is not None)
+        if column in self._flow.mixed or has_own_markers or not self._is_plain_text(column):
             return set()
-        from kvql.files.fields import MARKERS, strings_of
+        if not all(map(str.isdecimal, self._sample(column) or [""])):
+            return set()
+        from kvql.files.fields import MARKERS, words_of
 
-        strings = set(strings_of(self._files[column.source], (column.name, *column.path)))
-        others = {string for string in strings if not string.strip().isdecimal()}
+        others = words_of(self._files[column.source], (column.name, *column.path))
         return others if MARKERS.issuperset(map(str.strip, others)) else set()
 
     def _needs_cast(self, ranking: Ranking) -> bool:
@@ -428,24 +451,46 @@ class ColumnChecks:
             return False
         return all(map(_is_number, self._cells(column)))
 
-    def boolean_columns(self) -> set[FileColumn]:
+    def boolean_columns(self, *, is_convertible: Callable[[Hashable], bool]) -> set[FileColumn]:
         """Return the columns of words such as Yes and No that meet booleans where no cast fits, as in USING.
 
-        Their source must convert them for the whole statement.
+        Their source must convert them for the whole statement. Raise an error if it can't, or if that would change
+        another use of such a column.
         """
-        pairings = [one for one in self._flow.pairings if one.operand is None and self._meets_boolean(one)]
+        flow = self._flow
+        pairings = [one for one in flow.pairings if one.operand is None and self._meets_boolean(one)]
         columns = {column for one in pairings for column in one.columns if self._has_boolean_words(column)}
         for column in columns:
-            if column.path or Use.TEXT in self._flow.uses.get(column, ()):
-                message = f"column {short(column.name)} is used both as a boolean and as a string"
-                hint = f"where it meets a boolean, use {sql_path([column.name, *column.path])}::boolean"
+            others = [one.other for one in flow.pairings if column in one.columns and column not in one.other.columns]
+            is_string = Use.TEXT in flow.uses.get(column, ()) or not all(map(self._are_booleans, others))
+            if column.path or is_string or not is_convertible(column.source):
+                message = f"column {short(column.name)} has strings, but is matched with booleans"
+                hint = (
+                    f"select {sql_path([column.name, *column.path])}::boolean instead, or compare that in an ON clause"
+                )
                 raise self._located(column.source, errors.error(errors.TYPE_MISMATCH, message, hint=hint))
         return columns
+
+    def matched_with_target(self, statement: Any, target: Hashable) -> tuple[Any, set[FileColumn]]:
+        """Check only how the files after FROM meet the shell's target file, because each side has its own checks.
+
+        Return the statement with the casts that this needs, and the result of ``boolean_columns``.
+        """
+        for column, error in numbers_beside_codes(self._flow, self._files):
+            if column.source != target:
+                raise self._located(column.source, error)
+        columns = self.boolean_columns(is_convertible=lambda source: source != target)
+        casts = dict.fromkeys(self._boolean_operands(), partial(_cast, "boolean"))
+        return _wrapped(statement, casts), columns
+
+    def _boolean_operands(self) -> list[int]:
+        """Return the identities of the operands whose words, such as Yes and No, are compared with booleans."""
+        return [id(one.operand) for one in self._flow.pairings if one.operand and self._meets_boolean(one)]
 
     def _meets_boolean(self, pairing: Pairing) -> bool:
         """Return whether words such as Yes and No are compared with booleans."""
         _, columns, other = pairing
-        if not (other.is_boolean or other.origin or other.columns):
+        if other.origin is None and not self._are_booleans(other):  # only a table's types need a request
             return False
         sampled = [cell.lower() for column in columns if self._is_plain_text(column) for cell in self._sample(column)]
         if BOOLEAN_WORDS.isdisjoint(sampled):
@@ -456,8 +501,8 @@ class ColumnChecks:
         tables, name = output.origin or ((), None)
         if declared := {_declared_type(self._fields(table), name) for table in tables} - {""}:
             return declared == {"boolean"}
-        kinds = {kind_of(self._files[column.source], column) for column in output.columns}
-        return output.is_boolean or kinds == {Kind.BOOLEANS}
+        answers = {has_only(self._files[column.source], column, Kind.BOOLEANS) for column in output.columns}
+        return output.is_boolean or answers == {True}
 
     def _has_boolean_words(self, column: FileColumn) -> bool:
         files = [file for file in self._files[column.source] if column.name in file.names]
@@ -495,7 +540,7 @@ def _has_clocks_with_seconds(file: DataFile, name: str) -> bool:
 
 
 def _has_written_times(file: DataFile, name: str) -> bool:
-    return name in file.times and file.times[name].spelling == TIMES_AS_WRITTEN
+    return name in file.times and file.times[name].spelling == TIMES_AS_WRITTEN and not file.options.typed
 
 
 def _has_periods(file: DataFile, name: str) -> bool:
@@ -548,6 +593,12 @@ def _fields_of(session: Session, table: ast.Name | None) -> dict[str, str]:
 
 def _cast(kind: str, node: ast.Expression) -> ast.Expression:
     return ast.TryCast(node, ast.TypeName(kind), span=node.span)
+
+
+def _as_stored(kind: str, node: ast.Expression) -> ast.Expression:
+    """Convert a date or a timestamp. A date becomes a string, because JSON would give it a time of day."""
+    cast = ast.Cast(node, ast.TypeName(kind), span=node.span)
+    return ast.Cast(cast, ast.TypeName("text"), span=node.span) if kind == "date" else cast
 
 
 def _literal(text: str, node: ast.Expression) -> ast.Expression:

@@ -35,7 +35,7 @@ _CHOOSING: Final = frozenset({
 })  # fmt: skip
 """The functions that depend on the meaning of their arguments, but also return some of them."""
 _EXTREMES: Final = ("greatest", "least", "max", "min")
-_ITEM: Final = ("[]",)
+ITEM: Final = ("[]",)
 """The path of a cell that the statement has put into an array, and taken out again."""
 _PATTERN_OPERATORS: Final = ("~", "~*", "!~", "!~*", "^=")
 _PREDICATES: Final = (
@@ -101,6 +101,8 @@ class Stored(NamedTuple):
     columns: Columns
     table: ast.Name | None = None
     target: str | int | None = None
+    operand: ast.Expression | None = None
+    """The expression that is written, if a cast can be put around it."""
 
 
 class Ranking(NamedTuple):
@@ -171,14 +173,17 @@ class ColumnFlow:
         self.searched: set[FileColumn] = set()
         """The columns that are matched with a pattern."""
         self.mixed: set[FileColumn] = set()
-        """The columns whose cells are combined with other values, as in ``coalesce`` or a UNION."""
+        """The columns that may not be the only source of an operand's values, as in ``coalesce`` or a UNION."""
         self.in_arrays: set[FileColumn] = set()
         """The columns whose cells are put into an array."""
         self.beside_items: set[FileColumn] = set()
-        """The columns whose cells are used as items of an array, or are compared with such items."""
+        """The columns that ANY or ALL compares with the items of an array, and the columns of those items."""
+        self.has_natural_pairs = False
+        """Whether NATURAL JOIN reads a file as pairs, so that it doesn't see the file's columns."""
         self._outputs: dict[int, Sequence[Output]] = {}
         """The results of the subqueries in expressions, by their identities."""
-        self._statement(statement, ())
+        self.result = self._statement(statement, ())
+        """The columns of a query, or of the view that the statement creates."""
 
     def _is_boolean(self, node: ast.Expression) -> bool:
         return type(self._constant(node)) is bool
@@ -193,8 +198,6 @@ class ColumnFlow:
     def _use(self, columns: Iterable[FileColumn], use: Use) -> None:
         for column in columns:
             self.uses.setdefault(column, []).append(use)
-            if column.path == _ITEM and use not in (Use.TEXT, Use.NULL_TEST):
-                self.beside_items.add(column._replace(path=()))
 
     # ── statements and queries ────────────────────────────────────────────────────────────────────────────────────
 
@@ -212,7 +215,13 @@ class ColumnFlow:
                 query = ast.Select((ast.Item(ast.Star()),), source=source, where=node.where)
                 self.stored.append(Stored(_all(self._select(query, outer))))
             case ast.Export(query=query) | ast.CreateNamespace(select=ast.Select() as query):
-                self.stored.append(Stored(_all(self._statement(query, outer))))
+                outputs = self._statement(query, outer)
+                for output, operand in zip(outputs, _operands_of(query, outputs), strict=True):
+                    self.stored.append(Stored(output.columns, operand=operand))
+            case ast.CreateView(select=query):
+                outputs = self._statement(query, outer)
+                self._use(_all(outputs), Use.COMPARE)  # any later statement may compare them
+                return _renamed(outputs, node.columns)
             case ast.Let(value=value):
                 self.stored.append(Stored(self._value(value, outer)))
             case ast.Insert():
@@ -227,9 +236,9 @@ class ColumnFlow:
         rows = [[Output("", self._value(cell, outer)) for cell in row] for row in node.rows]
         for row in rows if node.select is None else [self._statement(node.select, outer)]:
             is_aligned = all(output.name is not None for output in row)
-            for at, output in enumerate(row):
+            for at, (output, operand) in enumerate(zip(row, _operands_of(node.select, row), strict=True)):
                 target = _name_of(node.columns[at]) if at < len(node.columns) else at
-                self.stored.append(Stored(output.columns, node.namespace, target if is_aligned else None))
+                self.stored.append(Stored(output.columns, node.namespace, target if is_aligned else None, operand))
         self._operands(node.on_conflict, outer, Use.COMPARE)
 
     def _change(self, node: Any, outer: Scope) -> Sequence[Output]:
@@ -240,7 +249,8 @@ class ColumnFlow:
             for assignment in getattr(part, "assignments", ()):
                 if isinstance(assignment, ast.Assignment):
                     value = self._value(assignment.value, scope)
-                    self.stored.append(Stored(value, node.namespace, _name_of(assignment.target)))
+                    operand = assignment.value if isinstance(assignment.value, ast.Column) else None
+                    self.stored.append(Stored(value, node.namespace, _name_of(assignment.target), operand))
             for at, cell in enumerate(getattr(part, "values", ())):
                 target = _name_of(part.columns[at]) if at < len(part.columns) else at
                 self.stored.append(Stored(self._value(cell, scope), node.namespace, target))
@@ -327,6 +337,7 @@ class ColumnFlow:
             right = self._source(step.source, (relations, *outer))
             names = {name.text.lower() for name in step.using}
             if step.natural:
+                self.has_natural_pairs |= any(one.has_pairs for one in (*relations, *right))
                 left_names, right_names = [
                     {one.name for own in side for one in own.outputs} for side in (relations, right)
                 ]
@@ -344,13 +355,15 @@ class ColumnFlow:
         outputs = self._statement(node.first, outer)
         for step in node.steps:
             others = self._statement(step.select, outer)
-            self._pair_outputs(outputs, others)
+            is_compared = not (step.all and step.operator == "UNION")
+            if is_compared:
+                self._pair_outputs(outputs, others)
             if any(one.name is None for one in (*outputs, *others)) or len(others) != len(outputs):
                 others = [Output(None, _all(others))] * len(outputs)
             pairs = list(zip(outputs, others, strict=True))
-            for left, right in () if step.all and step.operator == "UNION" else pairs:
+            for left, right in pairs if is_compared else ():
                 self._match(left.columns, right.columns)
-            outputs = [left._replace(columns=left.columns | right.columns) for left, right in pairs]
+            outputs = [_united(left, right) for left, right in pairs]
             self.mixed |= _all(outputs)
         return outputs
 
@@ -364,6 +377,14 @@ class ColumnFlow:
         if node is not None and (columns := self._value(node, scope)):
             self._use(columns, Use.COMPARE)
             self.conditions.append((node, columns))
+
+    def _exclusion(self, node: ast.Expression, scope: Scope) -> None:
+        """Note a condition that leaves out the values which it matches, so that its ``=`` acts like ``<>``."""
+        start = len(self.constants)
+        self._condition(node, scope)
+        for at, constant in enumerate(self.constants[start:], start):
+            if constant.operator == "=":
+                self.constants[at] = constant._replace(operator="<>")
 
     def _number(self, node: ast.Expression, scope: Scope, use: Use, *, is_equality: bool = False) -> Columns:
         columns = self._value(node, scope)
@@ -463,13 +484,15 @@ class ColumnFlow:
         """Note the uses inside an expression, and return the columns whose cells it passes on unchanged."""
         match node:
             case ast.Column(parts):
-                return _named([exact(part) for part in parts], scope)
+                output = _column(parts, scope)
+                # If the table of an inner query has the name too, it doesn't mean the file's column.
+                return output.columns if output.origin is None else self._mixed(output.columns)
             case ast.Index(ast.Column((word,)), ast.Literal(str(name))) if word.lower() == VALUE:
                 return _named([VALUE, name], scope)
             case ast.Index(array) | ast.Call("unnest", (array,)):
                 columns = self._value(array, scope)
                 self._use(columns | self._value(getattr(node, "index", None), scope), Use.COMPUTE)
-                return frozenset(column._replace(path=_ITEM) for column in columns & self.in_arrays)
+                return frozenset(column._replace(path=ITEM) for column in columns & self.in_arrays)
             case ast.Star():
                 return _all(_expanded(node, scope)) if node.qualifier else frozenset()
             case ast.Select():
@@ -501,8 +524,9 @@ class ColumnFlow:
             case ast.Call("nullif", (operand, ast.Literal(str()))):
                 return self._value(operand, scope)
             case ast.Case(operand, whens, otherwise):
-                for when, _ in whens:
-                    self._condition(when if operand is None else ast.Compare("=", operand, when), scope)
+                for when, then in whens:
+                    note = self._exclusion if then == ast.Literal(None) else self._condition
+                    note(when if operand is None else ast.Compare("=", operand, when), scope)
                 return self._mixed(self._values([otherwise, *[then for _, then in whens]], scope))
             case _:
                 self._operation(node, scope)
@@ -524,7 +548,9 @@ class ColumnFlow:
             case ast.And(terms) | ast.Or(terms):
                 for term in terms:
                     self._condition(term, scope)
-            case ast.Not(operand) | ast.IsTest(operand, ast.TestKind.TRUE | ast.TestKind.FALSE):
+            case ast.Not(operand):
+                self._exclusion(operand, scope)
+            case ast.IsTest(operand, ast.TestKind.TRUE | ast.TestKind.FALSE):
                 self._condition(operand, scope)
             case ast.IsTest():
                 self._operands(node, scope, Use.NULL_TEST)
@@ -562,7 +588,7 @@ class ColumnFlow:
                 self._match(columns, others)
                 if isinstance(node, ast.Compare) or isinstance(right, ast.Select):
                     self._pair(left, right, scope)
-                elif others:
+                elif others and not _is_word(left) and not (columns == others and node.operator in ("=", "<>")):
                     self.beside_items |= columns | others
             case ast.In(operand, items):
                 columns = self._compared(operand, items, scope, _operator_of(node))
@@ -618,12 +644,28 @@ def _items_of(node: Any) -> Sequence[Any]:
     return node.items if isinstance(node, ast.Row) else [node]
 
 
+def _operands_of(query: Any, outputs: Sequence[Output]) -> Sequence[ast.Expression | None]:
+    """Return the expression that selects each output, or None for those that aren't a plain column."""
+    items = _items_of(query) if isinstance(query, ast.Select) and not query.distinct else ()
+    if len(items) != len(outputs):
+        return [None] * len(outputs)
+    return [item if isinstance(item, ast.Column) else None for item in items]
+
+
 def _by_position(outputs: Sequence[Output], count: int) -> Sequence[Output]:
     """Return a column for each position if the outputs are a table's ``*``. Return any others unchanged."""
     match outputs:
         case [Output(origin=TableColumn(tables, None))]:
             return [Output("", origin=TableColumn(tables, at)) for at in range(count)]
     return outputs
+
+
+def _united(left: Output, right: Output) -> Output:
+    """Describe the column of a set operation."""
+    origin = None
+    if left.origin and right.origin and left.origin.name == right.origin.name:
+        origin = TableColumn(left.origin.tables + right.origin.tables, left.origin.name)
+    return Output(left.name, left.columns | right.columns, origin, left.is_boolean and right.is_boolean)
 
 
 def _name_of(node: Any) -> str | None:
@@ -644,7 +686,10 @@ def _expanded(star: ast.Star, scope: Scope) -> list[Output]:
     qualifier = (star.qualifier or "").lower()
     relations = [one for one in scope[0] if qualifier in ("", one.alias) or (qualifier == VALUE and one.has_pairs)]
     excluded = {name.text.lower() for name in star.excluded}
-    return [output for one in relations for output in one.outputs if output.name not in excluded] or [Output(None)]
+    outputs = [output for one in relations for output in one.outputs if output.name not in excluded]
+    if excluded:  # the remaining columns of a table are unknown
+        outputs = [Output(None) if output.name is None else output for output in outputs]
+    return outputs or [Output(None)]
 
 
 def _column(parts: Sequence[str], scope: Scope) -> Output:
@@ -662,7 +707,7 @@ def _column(parts: Sequence[str], scope: Scope) -> Output:
             break
         for output in outputs:
             if output.name is None and output.origin is None:
-                return Output(name, columns)
+                return Output(name, columns, TableColumn((), name))
             if output.name is None and output.origin is not None:
                 tables += output.origin.tables
         if qualifier and outputs:

@@ -35,3 +35,11 @@ def strings_of(files: Sequence[DataFile], path: Sequence[str]) -> Iterator[str]:
 def cells_of(files: Sequence[DataFile], path: Sequence[str]) -> Iterator[str]:
     """Yield the same strings without their padding, except for blank ones and markers of NULL."""
     return (cell for cell in map(str.strip, strings_of(files, path)) if cell not in MARKERS)
+
+
+def words_of(files: Sequence[DataFile], path: Sequence[str]) -> set[str]:
+    """Return the strings that don't consist of digits. This is fast if there are few of them."""
+    found: set[bytes] = set()
+    for fragments in fragments_of(files, path):
+        found.update([one for one in fragments if not one[1:-1].isdigit()])
+    return {msgspec.json.decode(one) for one in found if one[:1] == b'"'}

@@ -10,7 +10,6 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
 from enum import Enum
-from functools import cache
 from typing import Any, Final
 
 from kvql import errors
@@ -24,6 +23,7 @@ from kvql.values import date_texts
 from kvql.values.texts import GAP_MARKERS, NULL_MARKERS, shorten
 
 BOOLEAN_WORDS: Final = frozenset({"true", "false", "t", "f", "yes", "no", "y", "n"})
+_MARKERS: Final = (NULL_MARKERS | GAP_MARKERS) - {""}
 _INFERRED: Final = (formats.CSV, formats.TSV, formats.XLSX)
 _is_plain_number: Final = re.compile(r"\s*[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]+)?\s*").fullmatch
 
@@ -35,32 +35,26 @@ class Kind(Enum):
     STRINGS = "strings"
 
 
-_KINDS_OF_TYPES: Final = {
-    "integer": Kind.NUMBERS,
-    "decimal": Kind.NUMBERS,
-    "float": Kind.NUMBERS,
-    "boolean": Kind.BOOLEANS,
-    "text": Kind.STRINGS,
-}
-_KINDS_OF_VALUES: Final = {int: Kind.NUMBERS, Decimal: Kind.NUMBERS, float: Kind.NUMBERS, bool: Kind.BOOLEANS}
+_TYPE_NAMES: Final = {Kind.NUMBERS: ("integer", "decimal", "float"), Kind.BOOLEANS: ("boolean",)}
+_VALUE_TYPES: Final = {Kind.NUMBERS: (int, Decimal, float), Kind.BOOLEANS: (bool,)}
 
 
-def kind_of(files: Sequence[DataFile], column: FileColumn) -> Kind | None:
-    """Return what a column contains apart from NULL. Return None for a mixture, and for strings in JSON."""
+def has_only(files: Sequence[DataFile], column: FileColumn, kind: Kind) -> bool:
+    """Return whether a column has numbers or booleans, and nothing else but NULL.
+
+    JSON has no column types, so a positive answer for it reads the whole column.
+    """
     if column.path:
-        return None
-    kinds: set[Kind | None] = set()
-    for file in files:
-        if column.name in file.times:
-            kinds.add(Kind.TIMES)
-        elif file.types and file.types.get(column.name, "NULL") != "NULL":
-            kinds.add(_KINDS_OF_TYPES.get(file.types[column.name]))
-        elif not file.types:
-            for value in _values([file], column):
-                kinds.add(_KINDS_OF_VALUES.get(type(value)))
-                if None in kinds:
-                    return None
-    return kinds.pop() if len(kinds) == 1 else None
+        return False
+    names = {file.types.get(column.name, "NULL") for file in files} - {"NULL"}
+    if not names.issubset(_TYPE_NAMES[kind]):
+        return False
+    is_found = bool(names)
+    for value in _values([file for file in files if not file.types], column):
+        if type(value) not in _VALUE_TYPES[kind]:
+            return False
+        is_found = True
+    return is_found
 
 
 def _values(files: Sequence[DataFile], column: FileColumn) -> Iterator[Any]:
@@ -72,32 +66,20 @@ def _values(files: Sequence[DataFile], column: FileColumn) -> Iterator[Any]:
 
 def mismatches(flow: ColumnFlow, files: Mapping[Any, Sequence[DataFile]]) -> Iterator[tuple[FileColumn, Error]]:
     """Yield an error for each such comparison, with its column. ``files`` has the files of each source."""
-
-    @cache
-    def kind(column: FileColumn) -> Kind | None:
-        return None if column in flow.mixed else kind_of(files[column.source], column)
-
-    yield from _numbers_beside_codes(flow, files)
-    for column in flow.searched:
-        if (own := kind(column)) in (Kind.NUMBERS, Kind.BOOLEANS):
-            hint = f"to match their digits or letters, use {sql_path([column.name])}::text"
-            if _is_inferred(files[column.source]):
-                hint += "; to match the cells as they are written, " + add_option("types", "text", column.name)
-            yield column, _error(column, own, "matched with a pattern", hint)
-    for column in flow.beside_numbers:
-        if kind(column) is Kind.TIMES and not _has_numerals(files[column.source], column):
-            hint = "put a date or time in quotes, as in '2026-01-31'; "
-            hint += f"to compare a part of it, use a function such as year({sql_path([column.name])})"
-            yield column, _error(column, Kind.TIMES, "compared with a number", hint)
-        elif kind(column) is Kind.STRINGS and _has_only_boolean_words(files[column.source], column):
-            yield column, _error(column, Kind.STRINGS, "compared with a number", "compare it with true or false")
+    yield from numbers_beside_codes(flow, files)
+    for column in flow.searched - flow.mixed:
+        if error := _beside_pattern(files[column.source], column):
+            yield column, error
+    for column in flow.beside_numbers - flow.mixed:
+        if error := _beside_number(files[column.source], column, flow.uses[column]):
+            yield column, error
     for constant in flow.constants:
-        for column in constant.columns:
-            if kind(column) is Kind.NUMBERS and (error := _beside_string(flow, files[column.source], column, constant)):
+        for column in constant.columns - flow.mixed:
+            if error := _beside_string(files[column.source], column, flow.uses[column], constant):
                 yield column, error
 
 
-def _numbers_beside_codes(
+def numbers_beside_codes(
     flow: ColumnFlow, files: Mapping[Any, Sequence[DataFile]]
 ) -> Iterator[tuple[FileColumn, Error]]:
     """Find numbers in one file that are matched with codes such as ``007`` in another."""
@@ -111,35 +93,63 @@ def _numbers_beside_codes(
                 yield numbers, _error(numbers, Kind.NUMBERS, "compared with a column of strings", hint)
 
 
-def _beside_string(flow: ColumnFlow, files: Sequence[DataFile], column: FileColumn, other: Comparand) -> Error | None:
-    """Return the error for a column of numbers that is compared with a string, unless the result is right anyway."""
-    text = other.text.strip()
-    if date_texts.day_of(text):
-        hint = "compare it with a number instead"
-        if _is_inferred(files):
-            hint = "if they are dates such as 20260115, " + add_option("date_format", "YYYYMMDD", column.name)
-        return _error(column, Kind.NUMBERS, f"compared with the date {shorten(text)}", hint)
-    if _is_plain_number(text):
+def _beside_pattern(files: Sequence[DataFile], column: FileColumn) -> Error | None:
+    kind = next((kind for kind in (Kind.NUMBERS, Kind.BOOLEANS) if has_only(files, column, kind)), None)
+    if kind is None:
         return None
-    if may_be_number(text) or other.operator == "<":
-        hint = "write the number without quotes, a unit or thousands separators, as in 1200.5"
-        return _error(column, Kind.NUMBERS, f"compared with the string {shorten(other.text)}", hint)
-    # ``price <> 'NA'`` skips the cells that became NULL, as it is meant to.
-    is_marker = text != "" and (text in NULL_MARKERS or text in GAP_MARKERS) and other.operator == "="
-    if is_marker and _is_inferred(files) and Use.NULL_TEST not in flow.uses[column]:
-        has_nulls = sum(1 for _ in _values(files, column)) < sum(file.count for file in files)
-        hint = f"such cells are read as NULL, so use {sql_path([column.name])} IS NULL"
-        return _error(column, Kind.NUMBERS, f"compared with the string {shorten(text)}", hint) if has_nulls else None
+    hint = f"to match them as strings, use {sql_path([column.name])}::text"
+    if _is_inferred(files):
+        hint += "; to match the cells as they are written, " + add_option("types", "text", column.name)
+    return _error(column, kind, "matched with a pattern", hint)
+
+
+def _beside_number(files: Sequence[DataFile], column: FileColumn, uses: Sequence[Use]) -> Error | None:
+    """Return the error for a column of times, or of words such as Yes and No, that is compared with a number."""
+    if column.path:
+        return None
+    if all(column.name in file.times for file in files):
+        # A JSON field can have numbers among its times.
+        if not _is_inferred(files) and any(type(value) is not str for value in _values(files, column)):
+            return None
+        hint = f"put the date in quotes, as in '2026-01-31'; to compare the year, use year({sql_path([column.name])})"
+        if files[0].times[column.name].kind.startswith("H"):
+            hint = "put the time in quotes, as in '09:30'"
+        return _error(column, Kind.TIMES, "compared with a number", hint)
+    is_text = all(file.types.get(column.name) == "text" for file in files) and Use.TEXT not in uses
+    if is_text and all(str(value).strip().lower() in BOOLEAN_WORDS for value in _values(files, column)):
+        return _error(column, Kind.STRINGS, "compared with a number", "compare it with true or false")
     return None
 
 
-def _has_numerals(files: Sequence[DataFile], column: FileColumn) -> bool:
-    """Return whether a column of times also has numbers, which is possible in JSON."""
-    return not _is_inferred(files) and any(type(value) is not str for value in _values(files, column))
+def _beside_string(
+    files: Sequence[DataFile], column: FileColumn, uses: Sequence[Use], other: Comparand
+) -> Error | None:
+    """Return the error for a column of numbers that is compared with a string, unless the result is right anyway."""
+    text = other.text.strip()
+    use = f"compared with the string {shorten(other.text)}"
+    # ``price <> 'NA'`` skips the cells that became NULL, as it is meant to.
+    seeks_marker = text in _MARKERS and other.operator == "=" and Use.NULL_TEST not in uses
+    if _is_plain_number(text):
+        return None
+    if date_texts.day_of(text):
+        use = f"compared with the date {shorten(text)}"
+        hint = "compare it with a number instead"
+        if _is_inferred(files):
+            hint = "if they are dates such as 20260115, " + add_option("date_format", "YYYYMMDD", column.name)
+    elif may_be_number(text) or other.operator == "<":
+        hint = "write the number without quotes, a unit or thousands separators, as in 1200.5"
+    elif seeks_marker and _is_inferred(files) and _has_nulls(files, column):
+        hint = f"such cells are read as NULL, so use {sql_path([column.name])} IS NULL"
+    else:
+        return None
+    return _error(column, Kind.NUMBERS, use, hint) if has_only(files, column, Kind.NUMBERS) else None
 
 
-def _has_only_boolean_words(files: Sequence[DataFile], column: FileColumn) -> bool:
-    return all(str(value).strip().lower() in BOOLEAN_WORDS for value in _values(files, column))
+def _has_nulls(files: Sequence[DataFile], column: FileColumn) -> bool:
+    """Return whether a column of numbers has NULL."""
+    if not has_only(files, column, Kind.NUMBERS):
+        return False
+    return sum(1 for _ in _values(files, column)) < sum(file.count for file in files)
 
 
 def _is_inferred(files: Sequence[DataFile]) -> bool:

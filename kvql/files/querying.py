@@ -6,7 +6,7 @@ import glob
 import json
 import os
 from collections import Counter
-from collections.abc import Container, Hashable, Iterator, Sequence
+from collections.abc import Container, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -19,7 +19,7 @@ from kvql.compiler.sources import parts_of, unquoted
 from kvql.errors import Error, Reason
 from kvql.files import formats
 from kvql.files.column_checks import ColumnChecks, relation_of
-from kvql.files.column_flow import ColumnFlow, Relation
+from kvql.files.column_flow import ColumnFlow, FileColumn, Relation
 from kvql.files.column_types import declare_numbers, typed_source, with_booleans
 from kvql.files.further_options import with_further_options
 from kvql.files.habits import habit_notices
@@ -212,25 +212,14 @@ class Files:
 
     def _checked(self, statement: ast.Statement) -> ast.Statement:
         """Refuse a statement that depends on something unclear. Otherwise, prepare its columns for their uses."""
-
-        def resolve(node: ast.File | ast.Name | None) -> Relation | None:
-            if not isinstance(node, ast.File) or node.is_described:
-                return None
-            opened = self._inputs[self._sources[id(node)]]
-            return relation_of(self._sources[id(node)], _stem(opened.name).lower(), opened.rows.message.columns)
-
-        def constant(node: ast.Expression) -> object:
-            return self._given.get(node) if isinstance(node, ast.Param) else getattr(node, "value", None)
-
-        def located(source: Any, error: Error) -> Error:
-            return self._located(error, self._inputs[source].name, self._inputs[source].source)
-
         files = {source: list(opened.files.values()) for source, opened in self._inputs.items()}
         if any(isinstance(node, ast.RowWrite | ast.CreateNamespace | ast.Export) for node in found(statement, Node)):
             for source, own in files.items():
                 if error := next(filter(None, [file.other_sheets for file in own]), None):
-                    raise located(source, error)
-        checks = ColumnChecks(ColumnFlow(statement, resolve, constant), files, self._host.session, located)
+                    raise self._in_source(source, error)
+        statement = self._matched_with_target(statement, files)
+        flow = ColumnFlow(statement, self._relation, self._constant)
+        checks = ColumnChecks(flow, files, self._host.session, self._in_source)
         for column, form in checks.find_parquet_dates().items():
             self._inputs[cast(ast.File, column.source)].rows.declare_times(column.name, *form)
         checks.refuse_undecided()
@@ -238,10 +227,37 @@ class Files:
         checks.refuse_dates_in_arrays()
         for column in checks.stored_dates():
             self._inputs[cast(ast.File, column.source)].convert_dates(column.name)
-        for column in checks.boolean_columns():
-            self._inputs[cast(ast.File, column.source)].booleans.add(column.name)
+        self._convert_booleans(checks.boolean_columns(is_convertible=lambda _: True))
         checked: ast.Statement = checks.with_casts(statement)
         return checked
+
+    def _matched_with_target(self, statement: ast.Statement, files: Mapping[Any, list[DataFile]]) -> ast.Statement:
+        """Prepare the comparisons of these files with the shell's target, if that is a file too."""
+        target = self._host.target
+        if target is None or (file := target.unchanged_file()) is None:
+            return statement
+        flow = ColumnFlow(statement, lambda node: self._relation(node) or target.resolve(node), self._constant)
+        checks = ColumnChecks(flow, {**files, target.path: [file]}, self._host.session, self._in_source)
+        statement, booleans = checks.matched_with_target(statement, target.path)
+        self._convert_booleans(booleans)
+        return statement
+
+    def _convert_booleans(self, columns: Iterable[FileColumn]) -> None:
+        for column in columns:
+            self._inputs[cast(ast.File, column.source)].booleans.add(column.name)
+
+    def _relation(self, node: ast.File | ast.Name | None) -> Relation | None:
+        if not isinstance(node, ast.File) or node.is_described:
+            return None
+        opened = self._inputs[self._sources[id(node)]]
+        return relation_of(self._sources[id(node)], _stem(opened.name).lower(), opened.rows.message.columns)
+
+    def _constant(self, node: ast.Expression) -> object:
+        return self._given.get(node) if isinstance(node, ast.Param) else getattr(node, "value", None)
+
+    def _in_source(self, source: Any, error: Error) -> Error:
+        opened = self._inputs.get(source)  # the shell's target is not among them
+        return error if opened is None else self._located(error, opened.name, opened.source)
 
     def _opened(self, node: ast.File) -> ast.File | ast.Derived:
         opened = self._inputs[self._sources[id(node)]]

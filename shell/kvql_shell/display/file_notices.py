@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
+from typing import TYPE_CHECKING
 
 from kvql import ast
 from kvql.errors import Reason
 from kvql.result import Notice
+
+if TYPE_CHECKING:
+    from kvql.files.host import TargetFile
 
 
 class FileNotices:
@@ -18,6 +22,8 @@ class FileNotices:
         """If the shell's target is a file: returns the new notices about the columns that a statement uses."""
         self.prepare: Callable[[ast.Statement], ast.Statement] | None = None
         """If the shell's target is a file: returns the statement to run, or raises an error if a column is unclear."""
+        self.target: TargetFile | None = None
+        """The shell's target, if it is a file."""
 
     def is_due(self, key: Hashable, notice: Notice) -> bool:
         """Return whether to print a notice at the prompt. Only missing rows and untyped tables are reported again."""

@@ -16,7 +16,7 @@ from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files import formats
 from kvql.files.column_checks import ColumnChecks, relation_of
-from kvql.files.column_flow import ColumnFlow, FileColumn, Relation
+from kvql.files.column_flow import ColumnFlow, Relation
 from kvql.files.column_notices import ColumnNotice, summarised
 from kvql.files.column_types import declare_numbers
 from kvql.files.further_options import with_further_options
@@ -26,7 +26,7 @@ from kvql.files.host import Host
 from kvql.files.reading import DataFile
 from kvql.files.source import PACKED_ENDINGS, Source
 from kvql.files.source_hints import in_source, with_options
-from kvql.files.used_columns import column_paths, used_fields
+from kvql.files.used_columns import used_fields
 from kvql.language.names import counted
 from kvql.node import found
 from kvql.parser import parse
@@ -102,8 +102,9 @@ class Opened:
         self._unreported: list[ColumnNotice] = []
         """The notices about columns that no statement has used yet."""
         self._reported_habits: set[Notice] = set()
-        self._assigned: set[str] = set()
-        """The lower-case names that statements have assigned to. These columns may no longer have the file's types."""
+        self._has_file_types = True
+        """Whether the columns surely still have the types that they have in the file."""
+        self._views: dict[str, Relation] = {}
         self._closing = ExitStack()
         self._stamp = self._stamp_now()
         name = ast.Name(namespace_of(path))
@@ -139,6 +140,7 @@ class Opened:
             output.notice(notice)
         output.file_notices.of_target = self._statement_notices
         output.file_notices.prepare = self.prepared
+        output.file_notices.target = self
         self.banner = (
             f"{counted(result.row_count, 'row')} from {safe(path)} loaded into in-memory namespace {_typed(name.text)}"
         )
@@ -184,36 +186,58 @@ class Opened:
             raise Misuse(f"{self.path} is a file; to run its statements: kvql run {self.path} TARGET")
         return form
 
+    def unchanged_file(self) -> DataFile | None:
+        """Return the file, unless EXPORT has replaced it, so that its cells can't be read again."""
+        return self._surveyed if self._stamp == self._stamp_now() else None
+
+    def resolve(self, source: ast.File | ast.Name | None) -> Relation | None:
+        """Describe the file's namespace, or a view. None stands for the namespace in use."""
+        name = self._client.namespace if source is None else getattr(source, "text", "")
+        if name == self._namespace:
+            return relation_of(self.path, name.lower(), self._surveyed.names, has_pairs=True)
+        return self._views.get(name)
+
     def prepared(self, statement: ast.Statement) -> ast.Statement:
-        """Refuse a statement that depends on an undecided column, and let it use Yes and No as booleans."""
+        """Check a statement as if the file stood after FROM, and return it with the casts that it needs."""
         file = self._surveyed
-        relation = relation_of(self.path, self._namespace.lower(), file.names, has_pairs=True)
-
-        def resolve(source: ast.File | ast.Name | None) -> Relation | None:
-            name = self._client.namespace if source is None else getattr(source, "text", None)
-            return relation if name == self._namespace else None
-
-        def located(_: object, error: Error) -> Error:
-            error.hint = self._with_source(error.hint)
-            return error
-
         if isinstance(statement, ast.Export) and file.other_sheets and not found(statement, ast.File):
-            raise located(None, copy(file.other_sheets))
-        flow = ColumnFlow(statement, resolve, lambda node: getattr(node, "value", None))
-        flow.mixed |= {FileColumn(self.path, name) for name in file.names if name.lower() in self._assigned}
-        targets = tuple(assignment.target for assignment in found(statement, ast.Assignment))
-        self._assigned.update(*column_paths(targets))
-        checks = ColumnChecks(flow, {self.path: [file]}, self._client, located)
-        if self._stamp != self._stamp_now():  # EXPORT has replaced the file, so its cells can't be read again
+            raise self._located(None, copy(file.other_sheets))
+        flow = ColumnFlow(statement, self.resolve, lambda node: getattr(node, "value", None))
+        if not self._has_file_types:
+            flow.mixed.update(flow.uses)
+        if flow.has_natural_pairs:
+            message = "NATURAL JOIN only sees the columns key and value of a file that is the target"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="name the columns in a USING clause")
+        checks = ColumnChecks(flow, {self.path: [file]}, self._client, self._located)
+        prepared: ast.Statement = statement
+        if self.unchanged_file() is None:
             checks.refuse_undecided()
-            return statement
-        if checks.find_parquet_dates():
-            self.store.declare_times(file.times)
-        checks.refuse_undecided()
-        checks.refuse_mismatches()
-        checks.refuse_dates_in_arrays()
-        prepared: ast.Statement = checks.with_casts(statement)
+        else:
+            if checks.find_parquet_dates():
+                self.store.declare_times(file.times)
+            checks.refuse_undecided()
+            checks.refuse_mismatches()
+            checks.refuse_dates_in_arrays()
+            checks.boolean_columns(is_convertible=lambda _: False)
+            prepared = checks.with_casts(statement, casts_stored_dates=True)
+        self._note_effects(statement, flow)
         return prepared
+
+    def _note_effects(self, statement: ast.Statement, flow: ColumnFlow) -> None:
+        """Remember what later checks need to know about a statement that is about to run."""
+        if isinstance(statement, ast.CreateView):
+            has_pairs = any(isinstance(item.expression, ast.Star) for item in statement.select.items)
+            self._views[statement.name.text] = Relation(statement.name.text.lower(), flow.result, has_pairs)
+        elif isinstance(statement, ast.Drop | ast.DropNamespace | ast.Alter | ast.AlterNamespace):
+            self._views.clear()
+            self._has_file_types = False
+        elif isinstance(statement, ast.Write) and not isinstance(statement, ast.Delete):
+            written = getattr(statement, "namespace", None)
+            self._has_file_types &= isinstance(written, ast.Name) and self.resolve(written) is None
+
+    def _located(self, _source: object, error: Error) -> Error:
+        error.hint = self._with_source(error.hint)
+        return error
 
     def _statement_notices(self, statement: ast.Statement) -> list[Notice]:
         return [*self.column_notices(statement), *self._habit_notices(statement)]

@@ -60,6 +60,7 @@ def _host(runner: Runner) -> Iterator[Host]:
         host.saves_rejected = runner.writes_files
         host.warns_of_unused_columns = runner.is_strict
         host.skipped_files = runner.skipped_files
+        host.target = runner.output.file_notices.target
         if not sys.stdin.isatty() and text.name != STANDARD_INPUT_NAME and runner.ask is None:
             host.stdin = getattr(sys.stdin, "buffer", None)
         yield host

@@ -68,7 +68,14 @@ def test_parameters_and_json_are_checked_too(con):
         ("price = '9.00'", [1]),
         ("stock <> 'NA' AND stock != '' AND stock NOT IN ('NA', '-')", [2, 3]),
         ("stock = 'NA' OR stock IS NULL", [1]),
+        ("NOT stock = 'NA'", [2, 3]),
+        ("CASE WHEN stock = 'NA' THEN NULL ELSE stock END > 5", [3]),
         ("n = 'NA'", []),
+        ("paid = 1 OR paid = 'No'", [2]),
+        ("n IN (SELECT n FROM other WHERE stock LIKE 'x%' AND day > 1 AND zip > '5')", [1]),
+        ("EXISTS (SELECT FROM (SELECT * EXCLUDE (paid) FROM t) x WHERE f.paid = paid)", [1, 2, 3]),
+        ("day = ANY (ARRAY(SELECT day FROM 'f.csv' WHERE n = 1))", [1]),
+        ("day = (SELECT (array_agg(day ORDER BY day DESC))[1] FROM 'f.csv')", [3]),
         ("n::text LIKE '1%'", [1]),
         ("day LIKE '%/2020'", [1, 3]),
         ("coalesce(stock, 'NA') = 'NA'", [1]),
@@ -76,6 +83,8 @@ def test_parameters_and_json_are_checked_too(con):
     ],
 )
 def test_a_comparison_that_can_be_right_runs(con, condition, rows):
+    con.execute("CREATE TABLE other (n integer, stock text, day integer, zip text)")
+    con.execute("INSERT INTO other VALUES (1, 'x', 2, 'NA')")
     assert column(con, f"SELECT n FROM 'f.csv' WHERE {condition}") == rows
 
 
@@ -98,6 +107,11 @@ def test_yes_and_no_match_booleans_wherever_they_meet(con, query, booleans, word
 
 def test_yes_and_no_match_a_condition(con):
     assert column(con, "SELECT n FROM 'f.csv' WHERE paid = (n > 1)") == [3]
+
+
+def test_union_all_keeps_yes_and_no(con):
+    query = "SELECT paid FROM 'f.csv' WHERE paid = 'No' UNION ALL SELECT true"
+    assert column(con, query) == ["No", True]
 
 
 def test_a_column_cannot_be_both_a_boolean_and_a_string(con):
@@ -126,6 +140,7 @@ def test_dates_in_an_array_can_be_printed(con):
 def test_a_marker_among_codes_is_not_the_largest(con):
     assert column(con, "SELECT max(zip) FROM 'f.csv'") == ["90210"]
     assert column(con, "SELECT n FROM 'f.csv' WHERE zip > '01234'") == [3]
+    assert column(con, "SELECT max(zip) FROM 'f.csv' WITH (null = '')") == ["NA"]
 
 
 def test_one_padded_number_in_json_does_not_make_the_others_sort_as_text(con, tmp_path):

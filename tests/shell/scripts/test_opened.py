@@ -111,11 +111,39 @@ def test_a_target_is_checked_like_a_file_after_from(kvql: Kvql, tmp_path: Path, 
 
 
 @pytest.mark.long
-def test_an_update_can_change_the_type_of_a_column(kvql: Kvql, tmp_path: Path) -> None:
+@pytest.mark.parametrize("write", ["UPDATE orders SET id = 'o' || id", 'PUT a {"id": "o2", "city": "Bonn"}'])
+def test_a_write_can_change_the_type_of_a_column(kvql: Kvql, tmp_path: Path, write: str) -> None:
     (tmp_path / "orders.csv").write_bytes(ORDERS)
     query = "SELECT city WHERE id LIKE '%2'"
     assert "42804" in kvql("orders.csv", "-c", query).stderr
-    assert kvql("orders.csv", "-c", "UPDATE orders SET id = 'o' || id", "-c", query).stdout.endswith("city\nBonn\n")
+    assert kvql("orders.csv", "-c", write, "-c", query).stdout.endswith("city\nBonn\n")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("script", "expected"),
+    [
+        ("SELECT count(*) FROM a WHERE paid IN (SELECT paid FROM 'b.csv')", "2"),
+        ("SELECT count(*) FROM a JOIN 'b.csv' b USING (id) WHERE a.paid = b.paid", "2"),
+        ("SELECT count(*) FROM a JOIN 'b.csv' b USING (day)", "2"),
+        ("SELECT count(*) FROM a JOIN t ON a.day = t.day", "2"),
+        ("WITH x AS (SELECT * FROM a) SELECT min(day) FROM x", "12/20/2025"),
+        ("SELECT id FROM (SELECT * FROM a) WHERE day > '2026-01-01'", "1"),
+        ("CREATE VIEW v AS SELECT * FROM a; SELECT min(day) FROM v WHERE paid OR NOT paid", "12/20/2025"),
+        ("CREATE VIEW v AS SELECT id, paid FROM a; SELECT id FROM v WHERE paid = true", "1"),
+        ("CREATE TABLE c AS SELECT id, day FROM a; SELECT min(day) FROM c", "2025-12-20"),
+        ("CREATE TABLE c AS SELECT id FROM a WHERE day > '2026-01-01'; SELECT id FROM c", "1"),
+        ("UPDATE a SET due = day REMOVE day; SELECT min(due) FROM a", "2025-12-20"),
+        ("SELECT count(*) FROM a JOIN t USING (paid)", "ERROR 42804"),
+        ("SELECT count(*) FROM a NATURAL JOIN t", "ERROR 0A000"),
+    ],
+)
+def test_a_target_keeps_the_meaning_of_its_cells(kvql: Kvql, tmp_path: Path, script: str, expected: str) -> None:
+    (tmp_path / "a.csv").write_text("id,day,paid\n1,1/15/2026,Yes\n2,12/20/2025,No\n")
+    (tmp_path / "b.csv").write_text("id,day,paid\n1,2026-01-15,true\n2,2025-12-20,false\n")
+    table = "CREATE TABLE t (id int, day date PRIMARY KEY, paid boolean); INSERT INTO t SELECT * FROM 'b.csv'"
+    done = kvql("a.csv", "--no-header", "-c", table, "-c", script)
+    assert expected in done.stderr if done.returncode else done.stdout.splitlines()[-1] == expected
 
 
 @pytest.mark.long

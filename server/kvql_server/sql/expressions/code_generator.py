@@ -670,7 +670,10 @@ class Builder(CodeWriter):
             return item
         if found.clock:
             return self.field_or(slot.code, found, self.meaning(found.clock))
-        return self.path_item(slot.code, found.path) if found.path else of_slot(self, slot, slot.code)
+        if not found.path:
+            return of_slot(self, slot, slot.code)
+        item = self.path_item(slot.code, found.path)
+        return item if found.seen is None else replace(item, type=found.seen)
 
     def _named(self, node: Node) -> Item:
         try:

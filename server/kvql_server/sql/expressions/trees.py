@@ -305,8 +305,17 @@ class Nodes:
         slots = frozenset(() if found.clock and not found.path else (reference.slot,))
         return Node(_COLUMN, at=at, reference=reference, slots=slots, identity=identity, parts=reference.parts)
 
-    def of_slot(self, slot: Slot, at: int = 0, parts: Sequence[str] = (), path: tuple[str, ...] = ()) -> Node:
-        return self.named(Reference(slot, Found("", slot.code, False, path), None, parts or (slot.name,)), at)
+    def of_slot(
+        self,
+        slot: Slot,
+        at: int = 0,
+        parts: Sequence[str] = (),
+        path: tuple[str, ...] = (),
+        seen: OperandType | None = None,
+    ) -> Node:
+        """Return the values of a slot, or a field inside them. ``seen`` is the type of that field, if it is known."""
+        found = Found("", slot.code, False, path, seen=seen)
+        return self.named(Reference(slot, found, None, parts or (slot.name,)), at)
 
     def operator(self, op: Any, children: Sequence[Node], name: str = "", flags: int = 0, arity: int = 0) -> Node:
         step = pb.Step(op=op, arity=arity or len(children), flags=flags)

@@ -223,7 +223,7 @@ class Joiner:
 
     def _in_one_spelling(self, condition: Node) -> Node:
         """Convert a file's times that must equal other times, because a join hashes the values."""
-        if condition.op != pb.OP_EQ or not any(slot.type.times for slot in condition.slots):
+        if condition.op != pb.OP_EQ or not self._context.call.statement.inputs:
             return condition
         if condition.contains & SUBQUERY or not all(side.slots for side in condition.children):
             return condition

@@ -326,7 +326,13 @@ class Rows(Member):
         if len(path) == 1 and (sql := slots[0].type.sql) is not None and path[0] in sql.field_names:
             # unlike a path, this operator gives the field of a record its type
             return self.nodes.operator(pb.OP_FIELD, [self.nodes.of_slot(slots[0], parts=written[:-1])], path[0])
-        return self.nodes.of_slot(slots[0], parts=written, path=path)
+        seen = self._type_in_file(path) if slots[0] is self.item else None
+        return self.nodes.of_slot(slots[0], parts=written, path=path, seen=seen)
+
+    def _type_in_file(self, path: tuple[str, ...]) -> OperandType | None:
+        """Return the type of a field if the documents can only be the rows of the shell's target file."""
+        types = {one.table.file_types.get(path) for one in self.namespaces if one.has_documents}
+        return types.pop() if len(types) == 1 else None
 
     def star(self, *, is_alone: bool = False) -> list[Named]:
         return [
