@@ -40,3 +40,16 @@ def test_insert_and_update(rows, expression, expected):
 def test_a_table_created_from_documents(rows, items):
     rows(f"CREATE TABLE c AS SELECT {items} FROM d")
     assert rows("SELECT jsonb_typeof(to_jsonb(digits)) FROM c") == [("string",)]
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        """SELECT value -> 'digits' FROM d UNION ALL SELECT '{"a": 1}'""",
+        """SELECT '{"a": 1}' UNION SELECT to_jsonb('12'::text)""",
+        """SELECT * FROM (VALUES (to_jsonb('12'::text)), ('{"a": 1}')) AS v""",
+    ],
+)
+def test_a_literal_among_json_values_is_json(rows, query):
+    rows(f"INSERT INTO t {query}")
+    assert sorted(rows("SELECT j::text FROM t")) == [('"12"',), ('{"a": 1}',)]

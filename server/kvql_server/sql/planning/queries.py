@@ -20,7 +20,7 @@ from kvql_server.sql.costing import steps_of
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.code_fragments import malformed
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, MEMBER_TYPE, OperandType
-from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.filter_limit_distinct import Append, Distinct, Guard, Side, Subtract, Watcher
 from kvql_server.sql.operators.sources import Given, Named, Once, Recursion, Shared
@@ -32,7 +32,7 @@ from kvql_server.sql.planning.names import Names, Nest, Pairs
 from kvql_server.sql.planning.plan_builder import Flow
 from kvql_server.sql.planning.sources import SET_OPERATIONS, Plan, renamed
 from kvql_server.sql.planning.table_opening import STATEMENT, Query
-from kvql_server.sql.planning.values_column_types import casts_in_sides, casts_to_subtract
+from kvql_server.sql.planning.values_column_types import casts_in_sides, casts_to_subtract, with_json_literals
 from kvql_server.sql.planning.variants import Variants
 from kvql_server.transaction import Transaction
 
@@ -298,6 +298,9 @@ class Planner:
         elif source.kind != pb.Source.UNION:
             types = casts_to_subtract(self.context, sides[0][1], sides[1][1])
             sides[1] = _with_casts(_only_finite(sides[1], types), types)
+        if last is None and any(slot.type.is_json for slot in slots):
+            columns = list(zip(sides[0][1], sides[1][1], strict=True))
+            sides = [_with_json_literals(side, columns) for side in sides]
         if last is not None:
             recursion = Recursion(sides, last, is_distinct=not source.option)
             return first._replace(last=recursion, slots=recursion.added)
@@ -342,6 +345,12 @@ def _only_finite(side: Side, types: Sequence[SqlType | None]) -> Side:
             is_finite = nodes.operator(pb.OP_LT, [size, nodes.constant(math.inf)])
             flow.filter([nodes.operator(pb.OP_OR, [nodes.operator(pb.OP_IS_NULL, [size]), is_finite])], "")
     return flow.last, side[1]
+
+
+def _with_json_literals(side: Side, columns: Sequence[Sequence[Slot]]) -> Side:
+    flow = Flow(side[0])
+    slots = with_json_literals(flow, side[1], columns)
+    return flow.last, slots
 
 
 def _with_casts(side: Side, types: Sequence[SqlType | None]) -> Side:

@@ -40,7 +40,7 @@ from kvql_server.sql.planning.joining import Group, Unit
 from kvql_server.sql.planning.names import Member, Named, Names, Nest, Pairs, Rows, Shared
 from kvql_server.sql.planning.plan_builder import Flow, refuse
 from kvql_server.sql.planning.table_opening import READ, Computed, Query, View, too_many
-from kvql_server.sql.planning.values_column_types import casts_in_rows
+from kvql_server.sql.planning.values_column_types import casts_in_rows, with_json_literals
 
 if TYPE_CHECKING:
     from kvql_server.request.reports import ReportSource
@@ -371,6 +371,7 @@ class From:
             cells = flow.slots(nodes)
             if self._context.dialect.unifies_columns or any(cell.type.has_labels for cell in cells):
                 cells = flow.cast(cells, casts_in_rows(self._context, cells, width))
+            cells = with_json_literals(flow, cells, [cells[at::width] for at in range(width)])
             return [Producer(rows, cells, [self._context.like(*cells[at::width]) for at in range(width)], nodes[0])]
 
         unit, slots = self._expanding(producers, nodes, values=len(nodes) // width)

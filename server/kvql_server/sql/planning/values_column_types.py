@@ -8,13 +8,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kvql import errors
-from kvql.values import Type
+from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType
-from kvql_server.sql.expressions.library import implicit
-from kvql_server.sql.expressions.library.operand_types import common
+from kvql_server.sql.expressions.library import arrays, implicit
+from kvql_server.sql.expressions.library.operand_types import MEMBER_TYPE, common
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.filter_limit_distinct import Side
+from kvql_server.sql.planning.plan_builder import Flow
 
 
 def _wanted(context: Context, column: Sequence[Slot]) -> list[SqlType | None]:
@@ -44,6 +45,27 @@ def casts_in_rows(context: Context, cells: Sequence[Slot], width: int) -> list[S
     """Return the cast that each cell of VALUES needs, if any. The cells are given row by row."""
     columns = [_wanted(context, cells[at::width]) for at in range(width)]
     return [sql for row in zip(*columns, strict=True) for sql in row]
+
+
+def with_json_literals(flow: Flow, cells: Sequence[Slot], columns: Sequence[Sequence[Slot]]) -> list[Slot]:
+    """Read a literal such as ``'{"a": 1}'`` as JSON if its column has JSON values, as ``coalesce`` does.
+
+    The cells are given row by row, and ``columns`` has all the slots of each column.
+    """
+    are_json = [any(slot.type.is_json for slot in column) for column in columns]
+    converted = [*cells]
+    for at, cell in enumerate(cells):
+        if are_json[at % len(columns)] and cell in flow.context.quoted:
+            [converted[at]] = flow.slots([flow.context.nodes.converted(cell, _as_nested, "json_literal")])
+            converted[at].type = MEMBER_TYPE
+    return converted
+
+
+def _as_nested(text: str | None) -> Json | str | None:
+    if text is None or text.lstrip()[:1] not in ("{", "["):
+        return text
+    json = arrays.json_in(text)
+    return text if json is None else json
 
 
 def casts_in_sides(context: Context, sides: Sequence[Side], *, is_recursive: bool) -> list[Sequence[SqlType | None]]:
