@@ -311,25 +311,10 @@ class ColumnChecks:
                 raise self._located(column.source, errors.error(errors.INVALID, message, hint=hint))
         return list(converted)
 
-    def _types_of_stored_dates(self) -> dict[int, str]:
-        """Return a type for each column of dates that is stored without a declared one, by its node's identity."""
-        types: dict[int, str] = {}
-        for write in self._flow.stored:
-            for column in write.columns - self._flow.mixed if write.operand else ():
-                [file] = self._files[column.source]
-                is_written = column.name in file.date_converters and not column.path
-                kind = _DATE_TYPES.get(file.times[column.name].kind) if is_written else None
-                if kind and self._target_type(write) in _UNTYPED:
-                    types[id(write.operand)] = kind
-        return types
-
-    def with_casts(self, statement: Any, *, casts_stored_dates: bool = False) -> Any:
+    def with_casts(self, statement: Any) -> Any:
         """Return the statement with a cast around each column of strings that it clearly uses as another type: words
         such as Yes and No as booleans, and zero-padded digits such as 07 or JSON strings such as "12.5" as numbers.
-        Raise 22P02 if a cell doesn't fit that type. Markers among dates in strings become NULL where order matters.
-
-        ``casts_stored_dates`` is for the shell's target, which can't convert the ``stored_dates`` for one statement.
-        """
+        Raise 22P02 if a cell doesn't fit that type. Markers among dates in strings become NULL where order matters."""
         flow = self._flow
         for column, use in flow.quantities.items():
             self._refuse_text_as_number(column, use)
@@ -338,8 +323,6 @@ class ColumnChecks:
         types |= {id(node): "numeric" for node, columns in flow.numbers if self._has_only_numbers(columns)}
         types |= {id(ranking.operand): "numeric" for ranking in flow.rankings if self._needs_cast(ranking)}
         wrappers: dict[int, _Wrapper] = {key: partial(_cast, kind) for key, kind in types.items()}
-        if casts_stored_dates:
-            wrappers |= {key: partial(_as_stored, kind) for key, kind in self._types_of_stored_dates().items()}
         for ranking in (*flow.rankings, *flow.ranges):
             columns = () if ranking.is_sum or id(ranking.operand) in types else ranking.columns
             markers = {marker for column in columns for marker in self._markers_among_dates(column, ranking)}
@@ -460,6 +443,7 @@ class ColumnChecks:
         flow = self._flow
         pairings = [one for one in flow.pairings if one.operand is None and self._meets_boolean(one)]
         columns = {column for one in pairings for column in one.columns if self._has_boolean_words(column)}
+        columns -= flow.rewritten
         for column in columns:
             others = [one.other for one in flow.pairings if column in one.columns and column not in one.other.columns]
             is_string = Use.TEXT in flow.uses.get(column, ()) or not all(map(self._are_booleans, others))
@@ -593,12 +577,6 @@ def _fields_of(session: Session, table: ast.Name | None) -> dict[str, str]:
 
 def _cast(kind: str, node: ast.Expression) -> ast.Expression:
     return ast.TryCast(node, ast.TypeName(kind), span=node.span)
-
-
-def _as_stored(kind: str, node: ast.Expression) -> ast.Expression:
-    """Convert a date or a timestamp. A date becomes a string, because JSON would give it a time of day."""
-    cast = ast.Cast(node, ast.TypeName(kind), span=node.span)
-    return ast.Cast(cast, ast.TypeName("text"), span=node.span) if kind == "date" else cast
 
 
 def _literal(text: str, node: ast.Expression) -> ast.Expression:

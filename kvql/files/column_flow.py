@@ -93,6 +93,8 @@ class Relation(NamedTuple):
     """Whether the rows are the values of a namespace, so that ``value`` is a whole row."""
     table: ast.Name | None = None
     """The namespace, if the source is one. Its columns are not known."""
+    rewritten: Columns = frozenset()
+    """The columns that may have other types than in their file, because of a write or the query of a view."""
 
 
 class Stored(NamedTuple):
@@ -101,8 +103,6 @@ class Stored(NamedTuple):
     columns: Columns
     table: ast.Name | None = None
     target: str | int | None = None
-    operand: ast.Expression | None = None
-    """The expression that is written, if a cast can be put around it."""
 
 
 class Ranking(NamedTuple):
@@ -147,7 +147,7 @@ class ColumnFlow:
 
     def __init__(self, statement: Any, resolve: Resolver, constant: Callable[[ast.Expression], object]) -> None:
         """``constant`` returns the value of a literal or parameter, and None for any other expression."""
-        self._resolve = resolve
+        self._resolver = resolve
         self._constant = constant
         self._queries: dict[str, Sequence[Output]] = {}
         self.uses: dict[FileColumn, list[Use]] = {}
@@ -174,6 +174,8 @@ class ColumnFlow:
         """The columns that are matched with a pattern."""
         self.mixed: set[FileColumn] = set()
         """The columns that may not be the only source of an operand's values, as in ``coalesce`` or a UNION."""
+        self.rewritten: set[FileColumn] = set()
+        """The ``rewritten`` columns of the statement's sources. They count as ``mixed`` too."""
         self.in_arrays: set[FileColumn] = set()
         """The columns whose cells are put into an array."""
         self.beside_items: set[FileColumn] = set()
@@ -184,6 +186,12 @@ class ColumnFlow:
         """The results of the subqueries in expressions, by their identities."""
         self.result = self._statement(statement, ())
         """The columns of a query, or of the view that the statement creates."""
+
+    def _resolve(self, node: ast.File | ast.Name | None) -> Relation | None:
+        relation = self._resolver(node)
+        if relation is not None:
+            self.rewritten |= self._mixed(relation.rewritten)
+        return relation
 
     def _is_boolean(self, node: ast.Expression) -> bool:
         return type(self._constant(node)) is bool
@@ -215,9 +223,7 @@ class ColumnFlow:
                 query = ast.Select((ast.Item(ast.Star()),), source=source, where=node.where)
                 self.stored.append(Stored(_all(self._select(query, outer))))
             case ast.Export(query=query) | ast.CreateNamespace(select=ast.Select() as query):
-                outputs = self._statement(query, outer)
-                for output, operand in zip(outputs, _operands_of(query, outputs), strict=True):
-                    self.stored.append(Stored(output.columns, operand=operand))
+                self.stored.append(Stored(_all(self._statement(query, outer))))
             case ast.CreateView(select=query):
                 outputs = self._statement(query, outer)
                 self._use(_all(outputs), Use.COMPARE)  # any later statement may compare them
@@ -236,9 +242,9 @@ class ColumnFlow:
         rows = [[Output("", self._value(cell, outer)) for cell in row] for row in node.rows]
         for row in rows if node.select is None else [self._statement(node.select, outer)]:
             is_aligned = all(output.name is not None for output in row)
-            for at, (output, operand) in enumerate(zip(row, _operands_of(node.select, row), strict=True)):
+            for at, output in enumerate(row):
                 target = _name_of(node.columns[at]) if at < len(node.columns) else at
-                self.stored.append(Stored(output.columns, node.namespace, target if is_aligned else None, operand))
+                self.stored.append(Stored(output.columns, node.namespace, target if is_aligned else None))
         self._operands(node.on_conflict, outer, Use.COMPARE)
 
     def _change(self, node: Any, outer: Scope) -> Sequence[Output]:
@@ -249,8 +255,7 @@ class ColumnFlow:
             for assignment in getattr(part, "assignments", ()):
                 if isinstance(assignment, ast.Assignment):
                     value = self._value(assignment.value, scope)
-                    operand = assignment.value if isinstance(assignment.value, ast.Column) else None
-                    self.stored.append(Stored(value, node.namespace, _name_of(assignment.target), operand))
+                    self.stored.append(Stored(value, node.namespace, _name_of(assignment.target)))
             for at, cell in enumerate(getattr(part, "values", ())):
                 target = _name_of(part.columns[at]) if at < len(part.columns) else at
                 self.stored.append(Stored(self._value(cell, scope), node.namespace, target))
@@ -642,14 +647,6 @@ def _items_of(node: Any) -> Sequence[Any]:
     if isinstance(node, ast.Select):
         return [item.expression for item in node.items]
     return node.items if isinstance(node, ast.Row) else [node]
-
-
-def _operands_of(query: Any, outputs: Sequence[Output]) -> Sequence[ast.Expression | None]:
-    """Return the expression that selects each output, or None for those that aren't a plain column."""
-    items = _items_of(query) if isinstance(query, ast.Select) and not query.distinct else ()
-    if len(items) != len(outputs):
-        return [None] * len(outputs)
-    return [item if isinstance(item, ast.Column) else None for item in items]
 
 
 def _by_position(outputs: Sequence[Output], count: int) -> Sequence[Output]:

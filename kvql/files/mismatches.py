@@ -84,7 +84,7 @@ def numbers_beside_codes(
 ) -> Iterator[tuple[FileColumn, Error]]:
     """Find numbers in one file that are matched with codes such as ``007`` in another."""
     for left, right in flow.matched:
-        if len(left) != 1 or len(right) != 1:
+        if len(left) != 1 or len(right) != 1 or flow.rewritten & (left | right):
             continue
         for [numbers], [codes] in ((left, right), (right, left)):
             has_numbers = any(file.types.get(numbers.name) in ("integer", "decimal") for file in files[numbers.source])

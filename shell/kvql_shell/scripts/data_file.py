@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, cast
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files import formats
-from kvql.files.column_checks import ColumnChecks, relation_of
+from kvql.files.column_checks import ColumnChecks
 from kvql.files.column_flow import ColumnFlow, Relation
 from kvql.files.column_notices import ColumnNotice, summarised
 from kvql.files.column_types import declare_numbers
@@ -39,6 +39,7 @@ from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
 from kvql_shell.render.terminal_text import safe
 from kvql_shell.scripts import transfer
+from kvql_shell.scripts.file_relations import Relations
 from kvql_shell.scripts.file_store import FileStore
 
 if TYPE_CHECKING:
@@ -102,9 +103,6 @@ class Opened:
         self._unreported: list[ColumnNotice] = []
         """The notices about columns that no statement has used yet."""
         self._reported_habits: set[Notice] = set()
-        self._has_file_types = True
-        """Whether the columns surely still have the types that they have in the file."""
-        self._views: dict[str, Relation] = {}
         self._closing = ExitStack()
         self._stamp = self._stamp_now()
         name = ast.Name(namespace_of(path))
@@ -128,6 +126,7 @@ class Opened:
                 e.hint = self._as_query_hint(e.hint, partial(_next_error, host, statement))
                 raise
             host.detach()
+        self._relations = Relations(path, name.text, self._surveyed.names)
         self.store = cast("LocalTransport", client._transport).interpose(
             lambda one: FileStore(one, name.text, rows, self._columns, self._times, self._numbers)
         )
@@ -192,10 +191,7 @@ class Opened:
 
     def resolve(self, source: ast.File | ast.Name | None) -> Relation | None:
         """Describe the file's namespace, or a view. None stands for the namespace in use."""
-        name = self._client.namespace if source is None else getattr(source, "text", "")
-        if name == self._namespace:
-            return relation_of(self.path, name.lower(), self._surveyed.names, has_pairs=True)
-        return self._views.get(name)
+        return self._relations.named(self._client.namespace if source is None else getattr(source, "text", ""))
 
     def prepared(self, statement: ast.Statement) -> ast.Statement:
         """Check a statement as if the file stood after FROM, and return it with the casts that it needs."""
@@ -203,8 +199,6 @@ class Opened:
         if isinstance(statement, ast.Export) and file.other_sheets and not found(statement, ast.File):
             raise self._located(None, copy(file.other_sheets))
         flow = ColumnFlow(statement, self.resolve, lambda node: getattr(node, "value", None))
-        if not self._has_file_types:
-            flow.mixed.update(flow.uses)
         if flow.has_natural_pairs:
             message = "NATURAL JOIN only sees the columns key and value of a file that is the target"
             raise errors.error(errors.NOT_SUPPORTED, message, hint="name the columns in a USING clause")
@@ -219,21 +213,9 @@ class Opened:
             checks.refuse_mismatches()
             checks.refuse_dates_in_arrays()
             checks.boolean_columns(is_convertible=lambda _: False)
-            prepared = checks.with_casts(statement, casts_stored_dates=True)
-        self._note_effects(statement, flow)
+            prepared = checks.with_casts(statement)
+        self._relations.update(statement, flow)
         return prepared
-
-    def _note_effects(self, statement: ast.Statement, flow: ColumnFlow) -> None:
-        """Remember what later checks need to know about a statement that is about to run."""
-        if isinstance(statement, ast.CreateView):
-            has_pairs = any(isinstance(item.expression, ast.Star) for item in statement.select.items)
-            self._views[statement.name.text] = Relation(statement.name.text.lower(), flow.result, has_pairs)
-        elif isinstance(statement, ast.Drop | ast.DropNamespace | ast.Alter | ast.AlterNamespace):
-            self._views.clear()
-            self._has_file_types = False
-        elif isinstance(statement, ast.Write) and not isinstance(statement, ast.Delete):
-            written = getattr(statement, "namespace", None)
-            self._has_file_types &= isinstance(written, ast.Name) and self.resolve(written) is None
 
     def _located(self, _source: object, error: Error) -> Error:
         error.hint = self._with_source(error.hint)
