@@ -298,7 +298,7 @@ class Planner:
         elif source.kind != pb.Source.UNION:
             types = casts_to_subtract(self.context, sides[0][1], sides[1][1])
             sides[1] = _with_casts(_only_finite(sides[1], types), types)
-        if last is None and any(slot.type.is_json for slot in slots):
+        if last is None and source.kind == pb.Source.UNION and any(slot.type.is_json for slot in slots):
             columns = list(zip(sides[0][1], sides[1][1], strict=True))
             sides = [_with_json_literals(side, columns) for side in sides]
         if last is not None:
