@@ -491,7 +491,8 @@ class ColumnFlow:
             case ast.Column(parts):
                 output = _column(parts, scope)
                 # If the table of an inner query has the name too, it doesn't mean the file's column.
-                return output.columns if output.origin is None else self._mixed(output.columns)
+                is_certain = output.origin is None and len(output.columns) < 2  # a whole row has several columns
+                return output.columns if is_certain else self._mixed(output.columns)
             case ast.Index(ast.Column((word,)), ast.Literal(str(name))) if word.lower() == VALUE:
                 return _named([VALUE, name], scope)
             case ast.Index(array) | ast.Call("unnest", (array,)):

@@ -191,6 +191,8 @@ class Opened:
 
     def resolve(self, source: ast.File | ast.Name | None) -> Relation | None:
         """Describe the file's namespace, or a view. None stands for the namespace in use."""
+        if self.store.has_put:
+            self._relations.forget_types()
         return self._relations.named(self._client.namespace if source is None else getattr(source, "text", ""))
 
     def prepared(self, statement: ast.Statement) -> ast.Statement:

@@ -1,48 +1,59 @@
 """Keep track of the names under which a session can read the columns of its target file.
 
 These are the file's namespace and the views on it. A statement is noted before it runs, so it may still fail or be
-rolled back. In doubt, a name or a type is therefore forgotten, which leaves it with the rules for documents.
+rolled back. A name therefore keeps its meaning until it is created again, and a column that may have been written
+no longer counts as having the file's type.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 
 from kvql import ast
 from kvql.files.column_checks import relation_of
 from kvql.files.column_flow import ColumnFlow, FileColumn, Relation
 from kvql.files.used_columns import column_paths
-from kvql.language.names import VALUE
-from kvql.node import found
+from kvql.language.names import KEY, VALUE
+from kvql.node import Node, found
 
 
 class Relations:
     def __init__(self, path: str, namespace: str, columns: Sequence[str]) -> None:
         self._namespace = namespace
-        self._columns = {FileColumn(path, name) for name in columns}
-        self._rewritten: set[FileColumn] = set()
+        self._columns = frozenset(FileColumn(path, name) for name in columns)
+        self._rewritten = {column for column in self._columns if column.name.lower() == KEY}  # keys are strings
         self._relations = {namespace: relation_of(path, namespace.lower(), columns, has_pairs=True)}
+        self._may_be_dropped = False
 
     def named(self, name: str) -> Relation | None:
         relation = self._relations.get(name)
         return relation and relation._replace(rewritten=relation.rewritten | self._rewritten)
 
+    def forget_types(self) -> None:
+        """Note that any column may now have values of another type."""
+        self._rewritten |= self._columns
+
     def update(self, statement: ast.Statement, flow: ColumnFlow) -> None:
         """Note the effects of a statement that is about to run."""
+        for node in found(statement, Node):
+            if isinstance(node, ast.Write) and not isinstance(node, ast.Delete):
+                self._rewritten |= self._written_by(node)
         match statement:
-            case ast.CreateView(name) if statement.or_replace or name.text not in self._relations:
-                has_pairs = self._selects_pairs(statement.select)
-                view = Relation(name.text.lower(), flow.result, has_pairs, rewritten=frozenset(flow.mixed))
-                self._relations[name.text] = view
-            case ast.Alter(_, name) if name.text in self._relations:
-                self._rewritten |= self._columns
-            case ast.DropNamespace(name):
+            case ast.CreateView(name) | ast.CreateNamespace(name) if self._is_free(name.text):
                 self._relations.pop(name.text, None)
-            case ast.Drop(_, names):
-                for name in names:
-                    self._relations.pop(name.text, None)
-            case _ if isinstance(statement, ast.Write) and not isinstance(statement, ast.Delete):
-                self._rewritten |= self._written_by(statement)
+                if isinstance(statement, ast.CreateView):
+                    has_pairs = self._selects_pairs(statement.select)
+                    view = Relation(name.text.lower(), flow.result, has_pairs, rewritten=self._columns)
+                    self._relations[name.text] = view
+            case ast.Alter(_, name) if name.text in self._relations:
+                self.forget_types()
+            case ast.DropNamespace(name) if name.text == self._namespace:
+                self._may_be_dropped = True
+            case ast.Drop(_, names) if self._namespace in [name.text for name in names]:
+                self._may_be_dropped = True
+
+    def _is_free(self, name: str) -> bool:
+        return name != self._namespace or self._may_be_dropped
 
     def _selects_pairs(self, query: ast.Select) -> bool:
         """Return whether a query is like ``SELECT * FROM orders``, whose columns are ``key`` and ``value``."""
@@ -50,7 +61,7 @@ class Relations:
         stars = [item.expression for item in query.items if isinstance(item.expression, ast.Star)]
         return source is not None and source.has_pairs and any(star.qualifier is None for star in stars)
 
-    def _written_by(self, statement: ast.Statement) -> set[FileColumn]:
+    def _written_by(self, statement: Node) -> Set[FileColumn]:
         """Return the columns to which a write may give values of another type."""
         table = getattr(statement, "namespace", None)
         if isinstance(table, ast.Name) and table.text not in self._relations:

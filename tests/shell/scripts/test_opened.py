@@ -136,6 +136,9 @@ def test_a_write_can_change_the_type_of_a_column(kvql: Kvql, tmp_path: Path, wri
         ("DROP NAMESPACE a; CREATE TABLE a AS SELECT 'x' AS id; SELECT id FROM a WHERE id LIKE 'x'", "x"),
         ("CREATE TABLE c AS SELECT id FROM a WHERE day > '2026-01-01'; SELECT id FROM c", "1"),
         ("UPDATE a SET paid = (paid = 'Yes'); SELECT count(*) FROM a JOIN t USING (paid)", "2"),
+        ("BEGIN; DROP NAMESPACE a; ROLLBACK; SELECT id FROM a WHERE paid = true", "1"),
+        ("PUT 'z' {\"id\": \"A1\"};\nSELECT id FROM a WHERE id LIKE 'A%';", "A1"),
+        ("WITH u AS (UPDATE a SET id = 'A1' RETURNING key) SELECT 1; SELECT id FROM a WHERE id LIKE 'A%'", "A1"),
         ("UPDATE a SET id = id + 1; SELECT id FROM a WHERE day > 2025", "ERROR 42804"),
         ("SELECT count(*) FROM a JOIN t USING (paid)", "ERROR 42804"),
         ("SELECT count(*) FROM a NATURAL JOIN t", "ERROR 0A000"),
@@ -147,6 +150,12 @@ def test_a_target_keeps_the_meaning_of_its_cells(kvql: Kvql, tmp_path: Path, scr
     table = "CREATE TABLE t (id int, day date PRIMARY KEY, paid boolean); INSERT INTO t SELECT * FROM 'b.csv'"
     done = kvql("a.csv", "--no-header", "-c", table, "-c", script)
     assert expected in done.stderr if done.returncode else done.stdout.splitlines()[-1] == expected
+
+
+@pytest.mark.long
+def test_the_keys_of_a_target_are_strings(kvql: Kvql, tmp_path: Path) -> None:
+    (tmp_path / "a.csv").write_text("key,n\n10,1\n20,2\n")
+    assert kvql("a.csv", "-c", "SELECT n FROM a WHERE key LIKE '1%'").stdout == "n\n1\n"
 
 
 @pytest.mark.long
