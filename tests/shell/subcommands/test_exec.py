@@ -92,6 +92,8 @@ def supervised(folder: Path, *arguments: str, **variables: str) -> Iterator[subp
     command = [sys.executable, "-m", "kvql_shell.main", *arguments]
     with (folder / "errors").open("wb") as errors:
         options: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stderr": errors, "start_new_session": True}
+        # If the tests run under nohup, the program would inherit an ignored SIGHUP, which sh can't trap.
+        options["preexec_fn"] = lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL)
         process = subprocess.Popen(command, cwd=folder, env=environment(folder, **variables), **options)
     try:
         yield process

@@ -30,7 +30,10 @@ def test_each_way_leaves_a_line(server_of, engine):
             admin.execute("UPSERT mark 1")
             start = admin.last_revision
             user.executescript(f"{CREATE}; {way}")
-            [line] = [row for row in history(admin, start) if row[3] == ERASED]
+            rows = history(admin, start)
+            lines = [row for row in rows if row[3] == ERASED]
+            assert len(lines) == 1, (way, start, rows)
+            [line] = lines
             assert line[2] == "user", way
             assert "secrets" not in repr(line)
             assert "hidden" not in repr(history(admin, start))
