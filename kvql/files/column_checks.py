@@ -11,19 +11,8 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files import formats
-from kvql.files.column_flow import (
-    ITEM,
-    ColumnFlow,
-    Columns,
-    Comparand,
-    FileColumn,
-    Output,
-    Pairing,
-    Ranking,
-    Relation,
-    Stored,
-    Use,
-)
+from kvql.files.column_flow import ITEM, ColumnFlow, Comparand, Pairing, Ranking, Stored, Use
+from kvql.files.column_scopes import Columns, FileColumn, Output, Relation
 from kvql.files.description import Description
 from kvql.files.hints import add_option, join_hints
 from kvql.files.host import Session

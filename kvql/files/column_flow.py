@@ -2,20 +2,34 @@
 
     INSERT INTO t SELECT d FROM (SELECT day AS d, price FROM 'a.csv') WHERE price > 20
 
-This statement stores ``day`` and compares ``price``. A column that is only printed has no use. The client doesn't know
-the columns of tables, so an unqualified name that a file has is taken to mean the file's column.
+This statement stores ``day`` and compares ``price``. A column that is only printed has no use.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import date
 from decimal import Decimal
 from enum import Enum
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql import ast
+from kvql.files.column_scopes import (
+    Columns,
+    FileColumn,
+    Output,
+    Relation,
+    Scope,
+    TableColumn,
+    by_position,
+    columns_of,
+    expanded_star,
+    find_column,
+    named_columns,
+    renamed_outputs,
+    united,
+)
 from kvql.files.used_columns import STRING_FUNCTIONS
 from kvql.language.names import VALUE, exact, in_quotes
 from kvql.node import Node
@@ -58,45 +72,6 @@ class Use(Enum):
     """The statement explicitly treats the cells as strings."""
 
 
-class FileColumn(NamedTuple):
-    source: Hashable
-    name: str
-    path: tuple[str, ...] = ()
-    """The names that lead to a field inside a JSON column."""
-
-
-Columns: TypeAlias = frozenset[FileColumn]
-
-
-class TableColumn(NamedTuple):
-    """A column of one of these tables, given by its name or its position. None stands for all columns."""
-
-    tables: tuple[ast.Name, ...]
-    name: str | int | None
-
-
-class Output(NamedTuple):
-    """A column of a source or a query, with the files' columns that it shows. ``name`` is None for a table's ``*``."""
-
-    name: str | None
-    columns: Columns = frozenset()
-    origin: TableColumn | None = None
-    """The table's column that it shows, provided that the table declares this column."""
-    is_boolean: bool = False
-    """Whether the statement itself shows that the values are booleans, as in ``n > 1``."""
-
-
-class Relation(NamedTuple):
-    alias: str
-    outputs: Sequence[Output]
-    has_pairs: bool = False
-    """Whether the rows are the values of a namespace, so that ``value`` is a whole row."""
-    table: ast.Name | None = None
-    """The namespace, if the source is one. Its columns are not known."""
-    rewritten: Columns = frozenset()
-    """The columns that may have other types than in their file, because of a write or the query of a view."""
-
-
 class Stored(NamedTuple):
     """A write of some columns. The target column is given by its name or position, if it is known."""
 
@@ -136,8 +111,6 @@ class Pairing(NamedTuple):
     other: Output
 
 
-Scope: TypeAlias = tuple[Sequence[Relation], ...]
-"""The sources of a query, followed by those of the queries around it."""
 Resolver: TypeAlias = Callable[[ast.File | ast.Name | None], Relation | None]
 """Describes a file, or a namespace that stands for a file. None asks for the namespace in use."""
 
@@ -212,7 +185,9 @@ class ColumnFlow:
     def _statement(self, node: Any, outer: Scope) -> Sequence[Output]:
         if (clause := getattr(node, "with_", None)) is not None:
             for query in clause.queries:
-                self._queries[query.name.text.lower()] = _renamed(self._statement(query.select, outer), query.columns)
+                self._queries[query.name.text.lower()] = renamed_outputs(
+                    self._statement(query.select, outer), query.columns
+                )
         match node:
             case ast.Select():
                 return self._select(node, outer)
@@ -221,13 +196,13 @@ class ColumnFlow:
             case ast.Export(query=None):
                 source = None if node.namespace is None else ast.Source(node.namespace)
                 query = ast.Select((ast.Item(ast.Star()),), source=source, where=node.where)
-                self.stored.append(Stored(_all(self._select(query, outer))))
+                self.stored.append(Stored(columns_of(self._select(query, outer))))
             case ast.Export(query=query) | ast.CreateNamespace(select=ast.Select() as query):
-                self.stored.append(Stored(_all(self._statement(query, outer))))
+                self.stored.append(Stored(columns_of(self._statement(query, outer))))
             case ast.CreateView(select=query):
                 outputs = self._statement(query, outer)
-                self._use(_all(outputs), Use.COMPARE)  # any later statement may compare them
-                return _renamed(outputs, node.columns)
+                self._use(columns_of(outputs), Use.COMPARE)  # any later statement may compare them
+                return renamed_outputs(outputs, node.columns)
             case ast.Let(value=value):
                 self.stored.append(Stored(self._value(value, outer)))
             case ast.Insert():
@@ -270,7 +245,7 @@ class ColumnFlow:
         for condition in (query.where, query.having, query.qualify):
             self._condition(condition, with_aliases)
         if query.distinct or query.group_all:
-            self._use(_all(outputs), Use.SORT)
+            self._use(columns_of(outputs), Use.SORT)
         for key in query.group_by:
             self._use(self._key(key, outputs, with_aliases), Use.SORT)
         for key in query.distinct_on:
@@ -291,16 +266,16 @@ class ColumnFlow:
         match key:
             case ast.Literal(int(position)):
                 is_aligned = all(output.name is not None for output in outputs[:position])
-                return _all(outputs[position - 1 : position] if is_aligned else outputs)
+                return columns_of(outputs[position - 1 : position] if is_aligned else outputs)
             case ast.Column((word,)) if word.upper() == "ALL":
-                return _all(outputs)
+                return columns_of(outputs)
         return self._value(key, scope)
 
     def _items(self, items: Sequence[ast.Item], scope: Scope) -> list[Output]:
         outputs: list[Output] = []
         for item in items:
             if isinstance(item.expression, ast.Star):
-                outputs += _expanded(item.expression, scope)
+                outputs += expanded_star(item.expression, scope)
             else:
                 name = item.alias.text.lower() if item.alias else _name_of(item.expression)
                 outputs.append(self._output(item.expression, scope)._replace(name=name or ""))
@@ -311,7 +286,7 @@ class ColumnFlow:
         match node:
             case ast.File():
                 file = self._resolve(node) or Relation("", [])
-                return [Relation(alias or file.alias, _renamed(file.outputs, node.columns))]
+                return [Relation(alias or file.alias, renamed_outputs(file.outputs, node.columns))]
             case ast.Source() | ast.Join():
                 name = node.namespace.text.lower()
                 own = Relation(name, self._queries[name]) if name in self._queries else self._resolve(node.namespace)
@@ -323,7 +298,7 @@ class ColumnFlow:
                     self._condition(join.condition, (relations, *outer))
                 return relations
             case ast.Derived():
-                return [Relation(alias, _renamed(self._statement(node.select, outer), node.columns))]
+                return [Relation(alias, renamed_outputs(self._statement(node.select, outer), node.columns))]
             case ast.Sampled():
                 return self._source(node.table, outer)
             case ast.Joined():
@@ -331,7 +306,7 @@ class ColumnFlow:
             case ast.Combined():
                 return [Relation("", self._combined(node, outer))]
             case ast.Summary():
-                self._use(_all(self._statement(node.select, outer)), Use.COMPUTE)
+                self._use(columns_of(self._statement(node.select, outer)), Use.COMPUTE)
             case _:
                 self._operands(node, outer, Use.COMPUTE)
         return [] if node is None else [Relation(alias, [Output(None)])]
@@ -364,12 +339,12 @@ class ColumnFlow:
             if is_compared:
                 self._pair_outputs(outputs, others)
             if any(one.name is None for one in (*outputs, *others)) or len(others) != len(outputs):
-                others = [Output(None, _all(others))] * len(outputs)
+                others = [Output(None, columns_of(others))] * len(outputs)
             pairs = list(zip(outputs, others, strict=True))
             for left, right in pairs if is_compared else ():
                 self._match(left.columns, right.columns)
-            outputs = [_united(left, right) for left, right in pairs]
-            self.mixed |= _all(outputs)
+            outputs = [united(left, right) for left, right in pairs]
+            self.mixed |= columns_of(outputs)
         return outputs
 
     # ── expressions ───────────────────────────────────────────────────────────────────────────────────────────────
@@ -431,7 +406,7 @@ class ColumnFlow:
         """Describe the result of an expression without noting any uses. Subqueries must have been visited."""
         match node:
             case ast.Column(parts):
-                return _column(parts, scope)
+                return find_column(parts, scope)
             case ast.Subquery(query) if len(outputs := self._outputs.get(id(query), ())) == 1:
                 return outputs[0]
             case ast.Call("coalesce" | "ifnull", (first, *_)):
@@ -452,7 +427,7 @@ class ColumnFlow:
     ) -> None:
         """Note which values meet in two rows. ``nodes`` has the expressions of each row, if it has any."""
         for own, others, operands in ((left, right, nodes[0]), (right, left, nodes[1])):
-            others = _by_position(others, len(own))
+            others = by_position(others, len(own))
             if len(own) != len(others) or any(one.name is None for one in (*own, *others)):
                 continue
             for at, output in enumerate(own):
@@ -489,21 +464,21 @@ class ColumnFlow:
         """Note the uses inside an expression, and return the columns whose cells it passes on unchanged."""
         match node:
             case ast.Column(parts):
-                output = _column(parts, scope)
+                output = find_column(parts, scope)
                 # If the table of an inner query has the name too, it doesn't mean the file's column.
                 is_certain = output.origin is None and len(output.columns) < 2  # a whole row has several columns
                 return output.columns if is_certain else self._mixed(output.columns)
             case ast.Index(ast.Column((word,)), ast.Literal(str(name))) if word.lower() == VALUE:
-                return _named([VALUE, name], scope)
+                return named_columns([VALUE, name], scope)
             case ast.Index(array) | ast.Call("unnest", (array,)):
                 columns = self._value(array, scope)
                 self._use(columns | self._value(getattr(node, "index", None), scope), Use.COMPUTE)
                 return frozenset(column._replace(path=ITEM) for column in columns & self.in_arrays)
             case ast.Star():
-                return _all(_expanded(node, scope)) if node.qualifier else frozenset()
+                return columns_of(expanded_star(node, scope)) if node.qualifier else frozenset()
             case ast.Select():
                 self._outputs[id(node)] = self._statement(node, scope)
-                return _all(self._outputs[id(node)])
+                return columns_of(self._outputs[id(node)])
             case ast.Subquery(query):
                 return self._value(query, scope)
             case ast.ArraySubquery(query):
@@ -650,86 +625,5 @@ def _items_of(node: Any) -> Sequence[Any]:
     return node.items if isinstance(node, ast.Row) else [node]
 
 
-def _by_position(outputs: Sequence[Output], count: int) -> Sequence[Output]:
-    """Return a column for each position if the outputs are a table's ``*``. Return any others unchanged."""
-    match outputs:
-        case [Output(origin=TableColumn(tables, None))]:
-            return [Output("", origin=TableColumn(tables, at)) for at in range(count)]
-    return outputs
-
-
-def _united(left: Output, right: Output) -> Output:
-    """Describe the column of a set operation."""
-    origin = None
-    if left.origin and right.origin and left.origin.name == right.origin.name:
-        origin = TableColumn(left.origin.tables + right.origin.tables, left.origin.name)
-    return Output(left.name, left.columns | right.columns, origin, left.is_boolean and right.is_boolean)
-
-
 def _name_of(node: Any) -> str | None:
     return exact(node.parts[-1]).lower() if isinstance(node, ast.Column) else None
-
-
-def _all(outputs: Iterable[Output]) -> Columns:
-    return frozenset(column for output in outputs for column in output.columns)
-
-
-def _renamed(outputs: Sequence[Output], names: Sequence[ast.Name]) -> Sequence[Output]:
-    pairs = zip(names, _by_position(outputs, len(names)), strict=False)
-    renamed = [output._replace(name=name.text.lower()) for name, output in pairs]
-    return [*renamed, *outputs[len(names) :]]
-
-
-def _expanded(star: ast.Star, scope: Scope) -> list[Output]:
-    qualifier = (star.qualifier or "").lower()
-    relations = [one for one in scope[0] if qualifier in ("", one.alias) or (qualifier == VALUE and one.has_pairs)]
-    excluded = {name.text.lower() for name in star.excluded}
-    outputs = [output for one in relations for output in one.outputs if output.name not in excluded]
-    if excluded:  # the remaining columns of a table are unknown
-        outputs = [Output(None) if output.name is None else output for output in outputs]
-    return outputs or [Output(None)]
-
-
-def _column(parts: Sequence[str], scope: Scope) -> Output:
-    """Describe the column that a name refers to. Its origin has the tables that may declare it."""
-    path = [exact(part) for part in parts]
-    *qualifier, name = map(str.lower, path)
-    columns = _named(path, scope)
-    tables: list[ast.Name] = []
-    for relations in scope:
-        outputs = [output for one in relations if qualifier in ([], [one.alias]) for output in one.outputs]
-        named = [output for output in outputs if output.name == name]
-        if named and not tables:
-            return named[0]._replace(columns=columns)
-        if named:  # a table of an inner query comes first, if it has such a column
-            break
-        for output in outputs:
-            if output.name is None and output.origin is None:
-                return Output(name, columns, TableColumn((), name))
-            if output.name is None and output.origin is not None:
-                tables += output.origin.tables
-        if qualifier and outputs:
-            break
-    return Output(name, columns, TableColumn(tuple(tables), name) if tables else None)
-
-
-def _named(parts: Sequence[str], scope: Scope) -> Columns:
-    """Return the files' columns that a name refers to. The innermost query that has the name decides."""
-    path = [part.lower() for part in parts]
-    for relations in scope:
-        qualified = [relation for relation in relations if relation.alias == path[0]]
-        is_qualified = bool(qualified) and len(path) > 1
-        found: list[Output] = []
-        for relation in qualified if is_qualified else relations:
-            start = int(is_qualified)
-            start += relation.has_pairs and path[start] == VALUE
-            outputs = [output for output in relation.outputs if start == len(path) or output.name == path[start]]
-            found += [_inside(output, parts[start + 1 :]) for output in outputs]
-        if found or qualified:
-            return _all(found if found or is_qualified else qualified[0].outputs)
-    return frozenset()
-
-
-def _inside(output: Output, path: Sequence[str]) -> Output:
-    """Return the field at a path inside a column."""
-    return Output(output.name, frozenset(one._replace(path=(*one.path, *path)) for one in output.columns))

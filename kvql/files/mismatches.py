@@ -15,7 +15,8 @@ from typing import Any, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.files import formats
-from kvql.files.column_flow import ColumnFlow, Comparand, FileColumn, Use, may_be_number
+from kvql.files.column_flow import ColumnFlow, Comparand, Use, may_be_number
+from kvql.files.column_scopes import FileColumn
 from kvql.files.hints import add_option
 from kvql.files.reading import DataFile
 from kvql.language.names import short, sql_path

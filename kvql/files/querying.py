@@ -19,7 +19,8 @@ from kvql.compiler.sources import parts_of, unquoted
 from kvql.errors import Error, Reason
 from kvql.files import formats
 from kvql.files.column_checks import ColumnChecks, relation_of
-from kvql.files.column_flow import ColumnFlow, FileColumn, Relation
+from kvql.files.column_flow import ColumnFlow
+from kvql.files.column_scopes import FileColumn, Relation
 from kvql.files.column_types import declare_numbers, typed_source, with_booleans
 from kvql.files.further_options import with_further_options
 from kvql.files.habits import habit_notices

@@ -16,8 +16,9 @@ from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files import formats
 from kvql.files.column_checks import ColumnChecks
-from kvql.files.column_flow import ColumnFlow, Relation
+from kvql.files.column_flow import ColumnFlow
 from kvql.files.column_notices import ColumnNotice, summarised
+from kvql.files.column_scopes import Relation
 from kvql.files.column_types import declare_numbers
 from kvql.files.further_options import with_further_options
 from kvql.files.habits import habit_notices

@@ -11,7 +11,8 @@ from collections.abc import Sequence, Set
 
 from kvql import ast
 from kvql.files.column_checks import relation_of
-from kvql.files.column_flow import ColumnFlow, FileColumn, Relation
+from kvql.files.column_flow import ColumnFlow
+from kvql.files.column_scopes import FileColumn, Relation
 from kvql.files.used_columns import column_paths
 from kvql.language.names import KEY, VALUE
 from kvql.node import Node, found
