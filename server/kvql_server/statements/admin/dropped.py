@@ -21,7 +21,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterable
 from datetime import timedelta
-from heapq import heappop, heappush
+from heapq import heapify, nsmallest
 from typing import Final
 
 import msgspec
@@ -296,36 +296,35 @@ async def finish_purge(call: Call, writes: Iterable[base.Write]) -> None:
 
 async def remove_due(engine: ManagedEngine, catalog: Catalog, pause: base.Pause = base.at_once) -> bool:
     """Permanently remove some dropped namespaces that can no longer be restored: those whose time for RESTORE ended
-    first. Return whether there may be more to remove now."""
+    first. Return whether there may be more to remove now.
+
+    They stay in ``catalog.ends`` until the commit. Otherwise, a PURGE would report success while the upkeep or another
+    session is still removing its namespace. If two callers remove the same one, the second gets a conflict.
+    """
     if not catalog.ends:
         return False
     transaction = Transaction(engine, "")
-    due: list[tuple[int, str]] = []
-    while catalog.ends and catalog.ends[0][0] <= transaction.store_time and len(due) < _REMOVED_MAX:
-        due.append(heappop(catalog.ends))
-    done = False
     try:
-        if not due:
+        if catalog.ends[0][0] > transaction.store_time:
             return False
         # delete expired pairs in small batches before the commit below, which would otherwise delete all of them at
         # once
         if engine.expire_due():
             return True
+        due = [end for end in nsmallest(_REMOVED_MAX, catalog.ends) if end[0] <= transaction.store_time]
         # the history shows who erased a table, so one commit removes only the tables of one user
         users = [await _eraser_of(transaction, key) for _, key in due]
         transaction.user = next(filter(None, users), "")
-        for end in [end for end, user in zip(due, users, strict=True) if user not in ("", transaction.user)]:
-            due.remove(end)
-            heappush(catalog.ends, end)
-        done = await _remove(transaction, engine, catalog, [key for _, key in due], pause)
+        due = [end for end, user in zip(due, users, strict=True) if user in ("", transaction.user)]
+        if await _remove(transaction, engine, catalog, [key for _, key in due], pause):
+            catalog.ends = list(set(catalog.ends).difference(due))
+            heapify(catalog.ends)
         return True  # after a conflict, the same ones are due again
     except base.StoreFull as e:
         _LOG.warning("could not remove a dropped namespace yet: %s", e)
         return False
     finally:
         transaction.close()
-        for end in () if done else due:
-            heappush(catalog.ends, end)
 
 
 async def _eraser_of(transaction: Transaction, key: str) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import types
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,8 +10,10 @@ import pytest
 from kvql_server.catalog.records import STORAGE
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.executor import step
+from kvql_server.statements.admin import dropped
 
 import kvql
+from kvql.values import Json
 from tests.folders import as_server
 from tests.hash_tables import abandon, back_up
 from tests.server.sql.history.test_as_of import add_user
@@ -136,6 +139,39 @@ def test_purged_pairs_leave_the_disk_with_the_next_checkpoint(folder: TimedStore
     folder.engine.checkpoint()
     assert not on_disk(folder, SECRET)
     assert folder("SHOW DATA") == [("a", 1)]
+
+
+@pytest.mark.guarantee("erasure")
+def test_purge_does_not_leave_its_work_to_an_upkeep_that_has_just_begun(
+    folder: TimedStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folder(f"CREATE NAMESPACE s; INSERT INTO s VALUES ('a', '{SECRET}'); CREATE NAMESPACE other")
+    finish_purge = dropped.finish_purge
+    pauses = []
+
+    @types.coroutine
+    def pause_once():
+        pauses.append(True)
+        if len(pauses) == 1:
+            yield
+
+    background = dropped.remove_due(folder.engine, folder.executor.catalog, pause_once)
+
+    async def after_the_upkeep_has_begun(*arguments):
+        background.send(None)
+        await finish_purge(*arguments)
+
+    monkeypatch.setattr(dropped, "finish_purge", after_the_upkeep_has_begun)
+    folder("DROP NAMESPACE s PURGE")
+    erased = Json.dump({"(table)": {"definition": "erased"}})
+    assert [row[3] for row in folder("SHOW HISTORY")].count(erased) == 1
+    step(background)
+    upkeep(folder)
+    assert [row[3] for row in folder("SHOW HISTORY")].count(erased) == 1
+    assert folder.executor.catalog.ends == []
+    folder.engine.checkpoint()
+    upkeep(folder)
+    assert "s" not in storages(folder)
 
 
 @pytest.mark.guarantee("erasure")
