@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Sequence
-from datetime import date
+from datetime import date, timedelta
 from decimal import Decimal
 from enum import Enum
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -48,6 +48,11 @@ _CHOOSING: Final = frozenset({
     "any_value", "array_agg", "first_value", "greatest", "lag", "last_value", "lead", "least", "max", "min",
 })  # fmt: skip
 """The functions that depend on the meaning of their arguments, but also return some of them."""
+_GIVING_TIMES: Final = frozenset({
+    "clock_timestamp", "date", "date_trunc", "last_day", "make_date", "make_timestamp", "make_timestamptz", "now",
+    "statement_timestamp", "strptime", "timezone", "to_date", "to_timestamp", "transaction_timestamp", "try_strptime",
+})  # fmt: skip
+_CURRENT_TIMES: Final = ("current_date", "current_timestamp", "localtimestamp")
 _EXTREMES: Final = ("greatest", "least", "max", "min")
 ITEM: Final = ("[]",)
 """The path of a cell that the statement has put into an array, and taken out again."""
@@ -143,6 +148,8 @@ class ColumnFlow:
         """The strings and dates that columns are compared with."""
         self.beside_numbers: set[FileColumn] = set()
         """The columns that are compared with a constant number."""
+        self.beside_times: set[FileColumn] = set()
+        """The columns that are compared with an expression whose result is a date or a timestamp."""
         self.searched: set[FileColumn] = set()
         """The columns that are matched with a pattern."""
         self.mixed: set[FileColumn] = set()
@@ -175,6 +182,28 @@ class ColumnFlow:
             operands = [node.first, *[operand for operator, operand in node.rest if operator in "+-*/"]]
             return len(operands) > len(node.rest) and all(map(self._is_number, operands))
         return type(self._constant(node)) in (int, float, Decimal)
+
+    def _is_time(self, node: ast.Expression, scope: Scope) -> bool:
+        """Return whether an operand is certainly a date or a timestamp, such as ``current_date - 30``."""
+        match node:
+            case ast.Column((word,)) if word.lower() in _CURRENT_TIMES:
+                # A column with this name hides the function.
+                names = {output.name for sources in scope for source in sources for output in source.outputs}
+                return word.lower() not in names
+            case ast.Call(name):
+                return name in _GIVING_TIMES
+            case ast.Cast(_, kind) | ast.TryCast(_, kind):
+                return kind.name.lower() == "date" or kind.name.lower().startswith("timestamp")
+            case ast.Chain(first, rest) if self._is_time(first, scope):
+                # Subtracting another date gives a number, so each operand must be a known length of time.
+                return all(sign in ("+", "-") and self._is_length(operand) for sign, operand in rest)
+        return isinstance(self._constant(node), date)
+
+    def _is_length(self, node: ast.Expression) -> bool:
+        """Return whether an operand is a constant number of days, or an interval."""
+        if isinstance(node, ast.Cast):
+            return node.type.name.lower() == "interval"
+        return self._is_number(node) or isinstance(self._constant(node), timedelta)
 
     def _use(self, columns: Iterable[FileColumn], use: Use) -> None:
         for column in columns:
@@ -386,7 +415,7 @@ class ColumnFlow:
         columns = self._value(node, scope)
         constant = self._constant(other)
         bound = constant if type(constant) is str else ""
-        self._note_constant(columns, other, "<")
+        self._note_constant(columns, other, "<", scope)
         can_cast = not isinstance(node, ast.Row | ast.Array)
         self.ranges.append(Ranking(node if can_cast else None, columns, Use.COMPARE, bound=bound))
         return columns
@@ -394,7 +423,7 @@ class ColumnFlow:
     def _compared(self, node: Any, others: Sequence[Any], scope: Scope, operator: str) -> Columns:
         columns = self._value(node, scope)
         for other in others:
-            self._note_constant(columns, other, operator)
+            self._note_constant(columns, other, operator, scope)
         return columns
 
     def _output(self, node: Any, scope: Scope) -> Output:
@@ -436,12 +465,14 @@ class ColumnFlow:
                     can_cast = isinstance(operand, ast.Column | ast.Call | ast.Subquery)
                     self.pairings.append(Pairing(operand if can_cast else None, output.columns, others[at]))
 
-    def _note_constant(self, columns: Columns, other: ast.Expression, operator: str) -> None:
-        """Note that some columns are compared with another operand, if that is a constant string or date."""
+    def _note_constant(self, columns: Columns, other: ast.Expression, operator: str, scope: Scope) -> None:
+        """Note that some columns are compared with another operand, if that is a constant string or a time."""
         is_typed = isinstance(other, ast.Cast) and other.type.name.lower().startswith(("date", "timestamp"))
         constant = self._constant(other.operand if isinstance(other, ast.Cast) and is_typed else other)
         if isinstance(constant, str | date) and columns:
             self.constants.append(Comparand(other, str(constant), columns, operator))
+        elif self._is_time(other, scope):
+            self.beside_times |= columns
 
     def _rank(self, node: ast.Expression | None, columns: Columns, use: Use, *, is_sum: bool = False) -> None:
         name = _name_of(node)
@@ -562,7 +593,9 @@ class ColumnFlow:
             case ast.Between():
                 sides = [self._bounded(operand, node.low, scope) for operand in (node.operand, node.low, node.high)]
                 self._use(frozenset[FileColumn]().union(*sides), Use.COMPARE)
-                self._note_constant(sides[0], node.high, "<")
+                self._note_constant(sides[0], node.high, "<", scope)
+                if self._is_time(node.operand, scope):
+                    self.beside_times |= sides[1] | sides[2]
             case ast.Compare(_, left, right) | ast.Quantified(_, left, right):
                 columns = self._compared(left, [right], scope, _operator_of(node))
                 others = self._compared(right, [left], scope, _operator_of(node))

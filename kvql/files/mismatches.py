@@ -74,6 +74,9 @@ def mismatches(flow: ColumnFlow, files: Mapping[Any, Sequence[DataFile]]) -> Ite
     for column in flow.beside_numbers - flow.mixed:
         if error := _beside_number(files[column.source], column, flow.uses[column]):
             yield column, error
+    for column in flow.beside_times - flow.mixed:
+        if has_only(files[column.source], column, Kind.NUMBERS):
+            yield column, _error(column, Kind.NUMBERS, "compared with a time", _as_times(files[column.source], column))
     for constant in flow.constants:
         for column in constant.columns - flow.mixed:
             if error := _beside_string(files[column.source], column, flow.uses[column], constant):
@@ -134,9 +137,7 @@ def _beside_string(
         return None
     if date_texts.day_of(text):
         use = f"compared with the date {shorten(text)}"
-        hint = "compare it with a number instead"
-        if _is_inferred(files):
-            hint = "if they are dates such as 20260115, " + add_option("date_format", "YYYYMMDD", column.name)
+        hint = _as_times(files, column)
     elif may_be_number(text) or other.operator == "<":
         hint = "write the number without quotes, a unit or thousands separators, as in 1200.5"
     elif seeks_marker and _is_inferred(files) and _has_nulls(files, column):
@@ -144,6 +145,15 @@ def _beside_string(
     else:
         return None
     return _error(column, Kind.NUMBERS, use, hint) if has_only(files, column, Kind.NUMBERS) else None
+
+
+def _as_times(files: Sequence[DataFile], column: FileColumn) -> str:
+    """Return the hint for a column of numbers that is compared with a date or a timestamp."""
+    name = sql_path([column.name])
+    remedy = f"use to_date({name}::text, 'YYYYMMDD')"
+    if _is_inferred(files):
+        remedy = add_option("date_format", "YYYYMMDD", column.name)
+    return f"for Unix times, use to_timestamp({name}); for dates such as 20260115, {remedy}"
 
 
 def _has_nulls(files: Sequence[DataFile], column: FileColumn) -> bool:

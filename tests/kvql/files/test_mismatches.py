@@ -44,6 +44,11 @@ def refusal(con, query, parameters=()):
         ("price <> '$9.00'", "without quotes"),
         ("price > 'cheap'", "without quotes"),
         ("price >= '2020-01-01'", "date_format"),
+        ("n > current_date - 30", "date_format"),
+        ("now() - interval '1 month' <= n", "to_timestamp(n)"),
+        ("n = date_trunc('month', now())", "date_format"),
+        ("n BETWEEN DATE '2020-01-01' + 1 AND current_date", "date_format"),
+        ("current_date BETWEEN n AND stock", "date_format"),
         ("n LIKE '1%'", "n::text"),
         ("n ~ '^1'", "n::text"),
         ("day > 2019", "in quotes"),
@@ -77,6 +82,10 @@ def test_parameters_and_json_are_checked_too(con):
         ("day = ANY (ARRAY(SELECT day FROM 'f.csv' WHERE n = 1))", [1]),
         ("day = (SELECT (array_agg(day ORDER BY day DESC))[1] FROM 'f.csv')", [3]),
         ("n::text LIKE '1%'", [1]),
+        ("n = DATE '2020-01-03' - DATE '2020-01-01'", [2]),
+        ("n < current_date - day::date", [1, 2, 3]),
+        ("day < current_date - 30", [1, 2, 3]),
+        ("to_timestamp(n) < now()", [1, 2, 3]),
         ("day LIKE '%/2020'", [1, 3]),
         ("coalesce(stock, 'NA') = 'NA'", [1]),
         ("CASE WHEN n = 1 THEN 0 ELSE day END = 0", [1]),
@@ -160,3 +169,19 @@ def test_a_rounded_total_needs_no_label(con, tmp_path):
     (tmp_path / "rents.csv").write_text("region,rents\n" + "".join(rows))
     assert "totals = false" in refusal(con, "SELECT sum(rents) FROM 'rents.csv'").hint
     assert column(con, "SELECT sum(rents) FROM 'rents.csv' WITH (totals = false)") == [18210]
+
+
+def test_the_hints_for_numbers_that_are_dates_work(con, tmp_path):
+    (tmp_path / "days.csv").write_text("n,day\n1,20200115\n2,29990115\n")
+    (tmp_path / "days.json").write_text(json.dumps([{"n": 1, "day": 20200115}, {"n": 2, "day": 29990115}]))
+    options = """WITH (date_format = {"day": "YYYYMMDD"})"""
+    assert options in refusal(con, "SELECT n FROM 'days.csv' WHERE day > current_date").hint
+    assert column(con, f"SELECT n FROM 'days.csv' {options} WHERE day > current_date") == [2]
+    converted = "to_date(day::text, 'YYYYMMDD')"
+    assert converted in refusal(con, "SELECT n FROM 'days.json' WHERE day > current_date").hint
+    assert column(con, f"SELECT n FROM 'days.json' WHERE {converted} > current_date") == [2]
+
+
+def test_a_column_may_be_named_like_the_current_date(con, tmp_path):
+    (tmp_path / "odd.csv").write_text("current_date,n\n5,1\n1,2\n")
+    assert column(con, "SELECT n FROM 'odd.csv' WHERE n < current_date") == [1]
