@@ -170,6 +170,7 @@ class ColumnFlow:
     def _resolve(self, node: ast.File | ast.Name | None) -> Relation | None:
         relation = self._resolver(node)
         if relation is not None:
+            self.mixed |= relation.mixed
             self.rewritten |= self._mixed(relation.rewritten)
         return relation
 

@@ -47,8 +47,10 @@ class Relation(NamedTuple):
     """Whether the rows are the values of a namespace, so that ``value`` is a whole row."""
     table: ast.Name | None = None
     """The namespace, if the source is one. Its columns are not known."""
+    mixed: Columns = frozenset()
+    """The columns that may also have other types than in their file, because of a write or the query of a view."""
     rewritten: Columns = frozenset()
-    """The columns that may have other types than in their file, because of a write or the query of a view."""
+    """The columns all of whose cells have been replaced, so that the file says nothing about them."""
 
 
 Scope: TypeAlias = tuple[Sequence[Relation], ...]

@@ -2,7 +2,7 @@
 
 These are the file's namespace and the views on it. A statement is noted before it runs, so it may still fail or be
 rolled back. A name therefore keeps its meaning until it is created again, and a column that may have been written
-no longer counts as having the file's type.
+no longer counts as having only the file's type.
 """
 
 from __future__ import annotations
@@ -22,39 +22,49 @@ class Relations:
     def __init__(self, path: str, namespace: str, columns: Sequence[str]) -> None:
         self._namespace = namespace
         self._columns = frozenset(FileColumn(path, name) for name in columns)
+        self._mixed: set[FileColumn] = set()
         self._rewritten = {column for column in self._columns if column.name.lower() == KEY}  # keys are strings
         self._relations = {namespace: relation_of(path, namespace.lower(), columns, has_pairs=True)}
-        self._may_be_dropped = False
+        self._may_be_gone: set[str] = set()
 
     def named(self, name: str) -> Relation | None:
         relation = self._relations.get(name)
-        return relation and relation._replace(rewritten=relation.rewritten | self._rewritten)
+        return relation and relation._replace(mixed=relation.mixed | self._mixed, rewritten=frozenset(self._rewritten))
 
     def forget_types(self) -> None:
         """Note that any column may now have values of another type."""
-        self._rewritten |= self._columns
+        self._mixed |= self._columns
 
     def update(self, statement: ast.Statement, flow: ColumnFlow) -> None:
         """Note the effects of a statement that is about to run."""
         for node in found(statement, Node):
             if isinstance(node, ast.Write) and not isinstance(node, ast.Delete):
-                self._rewritten |= self._written_by(node)
+                written = self._written_by(node)
+                self._mixed |= written
+                if isinstance(node, ast.Update) and node.where is None:
+                    self._rewritten |= written
         match statement:
-            case ast.CreateView(name) | ast.CreateNamespace(name) if self._is_free(name.text):
+            case ast.CreateView(name) | ast.CreateNamespace(name) if self._takes_name(statement, name.text):
+                self._may_be_gone.discard(name.text)
                 self._relations.pop(name.text, None)
                 if isinstance(statement, ast.CreateView):
                     has_pairs = self._selects_pairs(statement.select)
-                    view = Relation(name.text.lower(), flow.result, has_pairs, rewritten=self._columns)
+                    view = Relation(name.text.lower(), flow.result, has_pairs, mixed=frozenset(flow.mixed))
                     self._relations[name.text] = view
             case ast.Alter(_, name) if name.text in self._relations:
-                self.forget_types()
-            case ast.DropNamespace(name) if name.text == self._namespace:
-                self._may_be_dropped = True
-            case ast.Drop(_, names) if self._namespace in [name.text for name in names]:
-                self._may_be_dropped = True
+                self._rewritten |= self._columns
+                self._may_be_gone.add(name.text)  # it may have been renamed
+            case ast.DropNamespace(name):
+                self._may_be_gone.add(name.text)
+            case ast.Drop(_, names):
+                self._may_be_gone.update(name.text for name in names)
+                if statement.cascade:
+                    self._may_be_gone |= self._relations.keys() - {self._namespace}
 
-    def _is_free(self, name: str) -> bool:
-        return name != self._namespace or self._may_be_dropped
+    def _takes_name(self, statement: ast.CreateView | ast.CreateNamespace, name: str) -> bool:
+        """Return whether a CREATE can succeed, as far as its name is concerned."""
+        replaces_view = isinstance(statement, ast.CreateView) and statement.or_replace and name != self._namespace
+        return replaces_view or name not in self._relations or name in self._may_be_gone
 
     def _selects_pairs(self, query: ast.Select) -> bool:
         """Return whether a query is like ``SELECT * FROM orders``, whose columns are ``key`` and ``value``."""

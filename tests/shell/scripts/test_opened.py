@@ -79,6 +79,7 @@ def test_a_write_gets_a_notice_that_the_file_is_unchanged(kvql: Kvql, tmp_path: 
     assert ((tmp_path / "orders.csv").read_bytes() == ORDERS) == ("EXPORT" not in text)
 
 
+VIEW = "CREATE VIEW v AS SELECT id, paid FROM a"
 SPELLINGS = {
     "answer": ["Yes", "No", "Maybe"],
     "length": ["3 seasons", "12 seasons", "1 season"],
@@ -141,6 +142,11 @@ def test_a_write_can_change_the_type_of_a_column(kvql: Kvql, tmp_path: Path, wri
         ("WITH u AS (UPDATE a SET id = 'A1' RETURNING key) SELECT 1; SELECT id FROM a WHERE id LIKE 'A%'", "A1"),
         ("UPDATE a SET id = id + 1; SELECT id FROM a WHERE day > 2025", "ERROR 42804"),
         ("SELECT count(*) FROM a JOIN t USING (paid)", "ERROR 42804"),
+        ("CREATE VIEW v AS SELECT id, paid FROM a; SELECT count(*) FROM v JOIN t USING (paid)", "ERROR 42804"),
+        ("INSERT INTO a (key, paid) VALUES ('z', 'Yes'); SELECT count(*) FROM a JOIN t USING (paid)", "ERROR 42804"),
+        ("UPDATE a SET paid = true WHERE id = 1; SELECT count(*) FROM a JOIN t USING (paid)", "ERROR 42804"),
+        (f"{VIEW}; CREATE TABLE IF NOT EXISTS v (x int); SELECT id FROM v WHERE paid = true", "1"),
+        (f"{VIEW}; DROP VIEW v; CREATE TABLE v AS SELECT 'x' AS id; SELECT id FROM v WHERE id LIKE 'x'", "x"),
         ("SELECT count(*) FROM a NATURAL JOIN t", "ERROR 0A000"),
     ],
 )
@@ -150,6 +156,15 @@ def test_a_target_keeps_the_meaning_of_its_cells(kvql: Kvql, tmp_path: Path, scr
     table = "CREATE TABLE t (id int, day date PRIMARY KEY, paid boolean); INSERT INTO t SELECT * FROM 'b.csv'"
     done = kvql("a.csv", "--no-header", "-c", table, "-c", script)
     assert expected in done.stderr if done.returncode else done.stdout.splitlines()[-1] == expected
+
+
+@pytest.mark.long
+def test_codes_keep_their_meaning_in_a_view(kvql: Kvql, tmp_path: Path) -> None:
+    (tmp_path / "a.csv").write_text("id,zip\n1,01234\n2,NA\n3,09999\n")
+    (tmp_path / "b.csv").write_text("id,zip\n1,1234\n")
+    view = "CREATE VIEW v AS SELECT id, zip FROM a"
+    assert kvql("a.csv", "--no-header", "-c", view, "-c", "SELECT max(zip) FROM v").stdout.endswith("09999\n")
+    assert "42804" in kvql("a.csv", "-c", view, "-c", "SELECT count(*) FROM v JOIN 'b.csv' b USING (zip)").stderr
 
 
 @pytest.mark.long
