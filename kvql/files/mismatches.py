@@ -153,7 +153,7 @@ def _as_times(files: Sequence[DataFile], column: FileColumn) -> str:
     remedy = f"use to_date({name}::text, 'YYYYMMDD')"
     if _is_inferred(files):
         remedy = add_option("date_format", "YYYYMMDD", column.name)
-    return f"for Unix times, use to_timestamp({name}); for dates such as 20260115, {remedy}"
+    return f"for Unix times, use to_timestamp({name}); for dates such as 20260115, " + remedy
 
 
 def _has_nulls(files: Sequence[DataFile], column: FileColumn) -> bool:

@@ -174,9 +174,8 @@ def test_a_rounded_total_needs_no_label(con, tmp_path):
 def test_the_hints_for_numbers_that_are_dates_work(con, tmp_path):
     (tmp_path / "days.csv").write_text("n,day\n1,20200115\n2,29990115\n")
     (tmp_path / "days.json").write_text(json.dumps([{"n": 1, "day": 20200115}, {"n": 2, "day": 29990115}]))
-    options = """WITH (date_format = {"day": "YYYYMMDD"})"""
-    assert options in refusal(con, "SELECT n FROM 'days.csv' WHERE day > current_date").hint
-    assert column(con, f"SELECT n FROM 'days.csv' {options} WHERE day > current_date") == [2]
+    source = refusal(con, "SELECT n FROM 'days.csv' WHERE day > current_date").hint.partition("write ")[2]
+    assert column(con, f"SELECT n FROM {source} WHERE day > current_date") == [2]
     converted = "to_date(day::text, 'YYYYMMDD')"
     assert converted in refusal(con, "SELECT n FROM 'days.json' WHERE day > current_date").hint
     assert column(con, f"SELECT n FROM 'days.json' WHERE {converted} > current_date") == [2]
