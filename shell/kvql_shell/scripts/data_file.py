@@ -28,7 +28,7 @@ from kvql.files.reading import DataFile
 from kvql.files.source import PACKED_ENDINGS, Source
 from kvql.files.source_hints import in_source, with_options
 from kvql.files.used_columns import used_fields
-from kvql.language.names import counted
+from kvql.language.names import counted, sql_table
 from kvql.node import found
 from kvql.parser import parse
 from kvql.protocol import phrases
@@ -127,7 +127,7 @@ class Opened:
                 e.hint = self._as_query_hint(e.hint, partial(_next_error, host, statement))
                 raise
             host.detach()
-        self._relations = Relations(path, name.text, self._surveyed.names)
+        self._relations = Relations(path, name.text, self._surveyed.names, self._exists)
         self.store = cast("LocalTransport", client._transport).interpose(
             lambda one: FileStore(one, name.text, rows, self._columns, self._times, self._numbers)
         )
@@ -275,6 +275,11 @@ class Opened:
             self._revision > max(before, self.store.revision) and self._stamp == self._stamp_now()
         ):  # EXPORT may have replaced the file
             output.info(f"NOTICE: the change is only in memory, and {self.path} is unchanged; use EXPORT to save it")
+
+    def _exists(self, namespace: str) -> bool:
+        lookup = ast.Call("to_regclass", (ast.Literal(sql_table(namespace)),))
+        [(relation,)] = self._client.run(ast.Select((ast.Item(lookup),))).rows
+        return relation is not None
 
     def _revision_now(self) -> int:
         return self._client.run(ast.ShowNamespaces()).revision

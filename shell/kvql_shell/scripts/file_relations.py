@@ -7,7 +7,7 @@ no longer counts as having only the file's type.
 
 from __future__ import annotations
 
-from collections.abc import Sequence, Set
+from collections.abc import Callable, Sequence, Set
 
 from kvql import ast
 from kvql.files.column_checks import relation_of
@@ -19,13 +19,14 @@ from kvql.node import Node, found
 
 
 class Relations:
-    def __init__(self, path: str, namespace: str, columns: Sequence[str]) -> None:
+    def __init__(self, path: str, namespace: str, columns: Sequence[str], exists: Callable[[str], bool]) -> None:
+        """``exists`` asks the store whether a name is taken."""
+        self._exists = exists
         self._namespace = namespace
         self._columns = frozenset(FileColumn(path, name) for name in columns)
         self._mixed: set[FileColumn] = set()
         self._rewritten = {column for column in self._columns if column.name.lower() == KEY}  # keys are strings
         self._relations = {namespace: relation_of(path, namespace.lower(), columns, has_pairs=True)}
-        self._may_be_gone: set[str] = set()
 
     def named(self, name: str) -> Relation | None:
         relation = self._relations.get(name)
@@ -45,7 +46,6 @@ class Relations:
                     self._rewritten |= written
         match statement:
             case ast.CreateView(name) | ast.CreateNamespace(name) if self._takes_name(statement, name.text):
-                self._may_be_gone.discard(name.text)
                 self._relations.pop(name.text, None)
                 if isinstance(statement, ast.CreateView):
                     has_pairs = self._selects_pairs(statement.select)
@@ -53,18 +53,11 @@ class Relations:
                     self._relations[name.text] = view
             case ast.Alter(_, name) if name.text in self._relations:
                 self._rewritten |= self._columns
-                self._may_be_gone.add(name.text)  # it may have been renamed
-            case ast.DropNamespace(name):
-                self._may_be_gone.add(name.text)
-            case ast.Drop(_, names):
-                self._may_be_gone.update(name.text for name in names)
-                if statement.cascade:
-                    self._may_be_gone |= self._relations.keys() - {self._namespace}
 
     def _takes_name(self, statement: ast.CreateView | ast.CreateNamespace, name: str) -> bool:
         """Return whether a CREATE can succeed, as far as its name is concerned."""
         replaces_view = isinstance(statement, ast.CreateView) and statement.or_replace and name != self._namespace
-        return replaces_view or name not in self._relations or name in self._may_be_gone
+        return replaces_view or name not in self._relations or not self._exists(name)
 
     def _selects_pairs(self, query: ast.Select) -> bool:
         """Return whether a query is like ``SELECT * FROM orders``, whose columns are ``key`` and ``value``."""

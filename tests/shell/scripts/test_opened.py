@@ -147,6 +147,9 @@ def test_a_write_can_change_the_type_of_a_column(kvql: Kvql, tmp_path: Path, wri
         ("UPDATE a SET paid = true WHERE id = 1; SELECT count(*) FROM a JOIN t USING (paid)", "ERROR 42804"),
         (f"{VIEW}; CREATE TABLE IF NOT EXISTS v (x int); SELECT id FROM v WHERE paid = true", "1"),
         (f"{VIEW}; DROP VIEW v; CREATE TABLE v AS SELECT 'x' AS id; SELECT id FROM v WHERE id LIKE 'x'", "x"),
+        (f"BEGIN; CREATE VIEW v AS SELECT id FROM a; ROLLBACK; {VIEW}; SELECT id FROM v WHERE paid = true", "1"),
+        (f"BEGIN; {VIEW}; CREATE TABLE IF NOT EXISTS v (x int); SELECT id FROM v WHERE paid = true; COMMIT", "1"),
+        (f"BEGIN; {VIEW}; ROLLBACK; CREATE TABLE v AS SELECT 'x' AS id; SELECT id FROM v WHERE id LIKE 'x'", "x"),
         ("SELECT count(*) FROM a NATURAL JOIN t", "ERROR 0A000"),
     ],
 )
