@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from kvql import errors
 from kvql.language.names import short
 from kvql.result import Notice, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
@@ -223,15 +224,33 @@ def _conversion_hint(slot: Slot, inputs: Sequence[pb.Input]) -> str:
 def kept_as_written(
     slots: Sequence[Slot], fields: Sequence[Field | None], names: Sequence[str], inputs: Sequence[pb.Input]
 ) -> list[Notice]:
-    """Return a warning for each column of a file that compares by time there, but not in the table that stores it."""
-    return [
-        WarningNotice(
-            f"the dates or times in column {short(name)} were not converted, so they are compared as strings",
-            _conversion_hint(slot, inputs),
-        )
-        for slot, field, name in zip(slots, fields, names, strict=True)
-        if slot.type.has_written_times and not (field and takes_times(field))
-    ]
+    """Return a notice for each column of a file that compares by time there, but not in the table that stores it.
+
+    Raise 42804 if the dates of the shell's target file would be stored as strings. Those of a CSV file after FROM
+    have already been converted. The target's can't be, because statements may have changed them.
+    """
+    of_target = {(one.kind, one.order, one.spelling) for given in inputs if given.namespace for one in given.times}
+    notices: list[Notice] = []
+    for slot, field, name in zip(slots, fields, names, strict=True):
+        if not slot.type.has_written_times or (field and takes_times(field)):
+            continue
+        assert slot.type.times is not None
+        hint = _conversion_hint(slot, inputs)
+        if slot.type.times in of_target:
+            hint = _cast_hint(slot.type, name)
+            if slot.type.times[0] in (DATE, TIMESTAMP):
+                message = f"the dates in column {short(name)} would be stored as strings that don't sort by time"
+                raise errors.error(errors.TYPE_MISMATCH, message, hint=hint)
+        message = f"the dates or times in column {short(name)} were not converted, so they are compared as strings"
+        notices.append(WarningNotice(message, hint))
+    return notices
+
+
+def _cast_hint(times: OperandType, name: str) -> str:
+    """Suggest casts for a column of the shell's target file, which can't have options."""
+    assert times.times is not None
+    cast = "time" if times.clock_format else "timestamptz" if times.times[0] == TIMESTAMP else "date"
+    return f"to convert them, cast {short(name)} with ::{cast}; to keep their spelling, cast it with ::text"
 
 
 def _positions_of_times(node: Node, operands: Sequence[Item]) -> Sequence[int]:
