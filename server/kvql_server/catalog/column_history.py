@@ -35,12 +35,8 @@ class Layouts:
         one, by default today's."""
         return self._computations(field, revision) != self._computations(field, until)
 
-    def lossy_casts(self, field: Field) -> list[int]:
-        """Return the revisions of a column's changes that have ``has_lossy_casts``, unless they were undone."""
-        return [change.step.revision for change in self._retypings(field, UNCOMMITTED) if change.has_lossy_casts]
-
     def _computations(self, field: Field, revision: int) -> list[ColumnChange]:
-        return [change for change in self._retypings(field, revision) if change.is_computed]
+        return [one for one in self._retypings(field, revision) if one.is_computed or one.has_lossy_casts]
 
     def _retypings(self, field: Field, revision: int) -> list[ColumnChange]:
         """Return the changes of a column's type up to a revision, newest first, without those that were undone."""

@@ -288,7 +288,7 @@ class ColumnChange(msgspec.Struct, frozen=True, omit_defaults=True):
     is_computed: bool = False
     """Whether the values were computed for each row: by another default, or by a USING that is more than a cast."""
     has_lossy_casts: bool = False
-    """Whether USING consisted only of casts, but a direct cast to the new type could give another value."""
+    """Stored by 0.10 instead of ``is_computed`` if USING had only casts, but a direct cast could differ from them."""
     is_retyped: bool = False
     restores: int = 0
     """If an undo has retyped the column: the revision whose values it brought back."""

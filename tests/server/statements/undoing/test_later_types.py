@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from kvql.errors import DOUBT
 from tests.server.statements.undoing.twins import Store
 
 CENTS = "ALTER TABLE orders ALTER total TYPE int USING total * 100"
@@ -40,11 +39,6 @@ def create(store: Store, type: str, value: str) -> None:
     store(f"CREATE TABLE t (id int PRIMARY KEY, n {type}, note text); INSERT INTO t VALUES (1, {value}), (2, {value})")
 
 
-def warns_of_casts(store: Store, undo: str) -> bool:
-    notices = store.first.result(undo).notices
-    return any("column n may be wrong in 1 row" in one.message and one.sqlstate == DOUBT for one in notices)
-
-
 @pytest.mark.parametrize(
     ("old", "value", "new"),
     [
@@ -52,6 +46,7 @@ def warns_of_casts(store: Store, undo: str) -> bool:
         ("numeric", "10.56", "numeric USING n::numeric(5, 1)"),
         ("numeric", "10.56", "text USING n::int::text"),
         ("text", "'abcdef'", "text USING n::varchar(2)"),
+        ("text", "'ab'", "char USING n::char"),  # the column has no length, but the cast has
         ("text", "'007'", "text USING n::numeric::text"),
         ("text", "'1.5'", "numeric USING n::numeric::int"),
         ("timestamp", "'2026-01-01 10:00'", "timestamp USING n::date"),
@@ -59,11 +54,15 @@ def warns_of_casts(store: Store, undo: str) -> bool:
     ],
 )
 @pytest.mark.parametrize("mistake", ["DELETE FROM t", "UPDATE t SET n = NULL"])
-def test_an_undo_warns_of_casts_that_change_values(store: Store, mistake: str, old: str, value: str, new: str) -> None:
+@pytest.mark.parametrize("rows", ["WHERE id = 1", "WHERE id > 0"])
+def test_casts_that_change_values_conflict(store, rows, mistake, old, value, new) -> None:
     create(store, old, value)
-    undo = store.happen(f"{mistake} WHERE id = 1")
+    undo = store.happen(f"{mistake} {rows}")
     store(f"ALTER TABLE t ALTER n TYPE {new}")
-    assert warns_of_casts(store, undo)
+    state = store.state()
+    assert "column n was changed later" in store.first.refusal(undo).message
+    assert store.state() == state
+    store(f"{undo} ON CONFLICT DO UPDATE")
     assert store("SELECT count(n) FROM t") == [(2,)]
 
 
@@ -77,7 +76,7 @@ def test_an_undo_warns_of_casts_that_change_values(store: Store, mistake: str, o
         ("int", "7", "text USING n::bigint::text"),
         ("text", "'7'", "bigint USING n::int"),
         ("text", "'7'", "int USING n::numeric::int"),
-        ("text", "'a'", "char USING n::char"),
+        ("text", "'a'", "char(1) USING n::char"),
         ("text", "'[1]'", "jsonb USING n::json"),
         ("text", "'a'", "letter USING n::letter"),
         ("letter", "'a'", "grade USING n::text::grade"),
@@ -89,7 +88,7 @@ def test_old_values_follow_casts_that_only_lead_to_the_new_type(store: Store, ol
     create(store, old, value)
     undo = store.happen("DELETE FROM t WHERE id = 1")
     store(f"ALTER TABLE t ALTER n TYPE {new}")
-    assert not warns_of_casts(store, undo)
+    store(undo)
     restored, converted = store("SELECT n FROM t ORDER BY id")
     assert restored == converted
 
@@ -99,17 +98,19 @@ def test_casts_do_not_matter_unless_their_column_is_restored(store: Store, mista
     create(store, "numeric", "10.56")
     undo = store.happen(mistake)
     store(ROUND)
-    assert not warns_of_casts(store, f"{undo} ON CONFLICT DO UPDATE")
+    store(f"{undo} ON CONFLICT DO UPDATE")
+    assert store("SELECT id, n, note FROM t ORDER BY id") == [(1, 11, None), (2, 11, None)]
 
 
 def test_earlier_and_undone_casts_do_not_matter(store: Store) -> None:
     create(store, "numeric", "10.5")
     undo = store.happen("DELETE FROM t WHERE id = 1")
     store(store.happen(ROUND))
-    assert not warns_of_casts(store, undo)
+    store(undo)
     assert store("SELECT n FROM t") == [(10.5,), (10.5,)]
     store(ROUND)
-    assert not warns_of_casts(store, store.happen("DELETE FROM t WHERE id = 1"))
+    store(store.happen("DELETE FROM t WHERE id = 1"))
+    assert store("SELECT n FROM t") == [(11,), (11,)]
 
 
 @pytest.mark.parametrize("later", [CENTS, DOUBLE])

@@ -70,18 +70,14 @@ async def retype(schema: Schema, table: str, actions: Sequence[pb.Alteration]) -
         await columns.build_again(schema, table, indexes)
         await _check_again(schema, table, set(names))
     scope = Scope(table, record.fields)
-    uncast = [field.number for field, action in zip(old, actions, strict=True) if not _is_cast(scope, field, action)]
-    # If no value changed, lossy casts are not a reason to record the ALTER, because RESTORE … AS OF can't go back
-    # past a recorded type change.
+    builder = Builder.of(schema.call, scope, schema.transaction.time, places=False)
+    uncast = [
+        field.number
+        for field, action in zip(old, actions, strict=True)
+        if not _is_cast(scope, field, action) or _has_lossy_casts(builder, new[field.name], action)
+    ]
     if has_changed or uncast or any(named(one.type).stored is not named(new[one.name].type).stored for one in old):
-        builder = Builder.of(schema.call, scope, schema.transaction.time, places=False)
-        lossy = [
-            field.number
-            for field, action in zip(old, actions, strict=True)
-            if field.number not in uncast and _has_lossy_casts(builder, new[field.name], action)
-        ]
-        numbers = [field.number for field in old]
-        await column_changes.follow(schema, table, record.fields, numbers, computed=uncast, lossy=lossy)
+        await column_changes.follow(schema, table, record.fields, [field.number for field in old], computed=uncast)
 
 
 def _is_cast(scope: Scope, old: Field, action: pb.Alteration) -> bool:

@@ -120,8 +120,6 @@ class PairUndo:
         self._revived: list[str] = []
         self._newcomers = 0
         """The number of rows that have no earlier values for the columns that come back."""
-        self._unconverted: dict[str, int] = {}
-        """For each column that a later USING has cast with a possible loss, the number of rows with restored values."""
         self._recent: dict[str, Written] = {}
         """The writes of the current page."""
         self._rebased: dict[str, Written | None] = {}
@@ -148,7 +146,6 @@ class PairUndo:
         first = commits.last if commits.is_mixed else commits.before
         span = Span(first, commits.last, commits.renamed_before, commits.renamed_after)
         self.values = await self._merger(span, records, is_draft=False)
-        self._unconverted = dict.fromkeys(await self._columns_cast_later(now.record), 0)
         present = {field.number for field in now.record.fields}
         self._revived = [one.name for one in self.target.fields if one.number not in present and not one.generated]
         self._is_verbatim = self.values.is_verbatim and records.before.options == self.target.options
@@ -224,22 +221,6 @@ class PairUndo:
         """Return whether a row must not be undone, because of something that can't be."""
         return self.is_held or (self.id, key) in self._report.withdrawn
 
-    async def _columns_cast_later(self, now: Namespace) -> list[str]:
-        """Return the columns that a USING with lossy casts has converted after an undone commit.
-
-        Restored values are cast directly to the new type. An ALTER that changed no value or storage type isn't found.
-        """
-        if not any(change.has_lossy_casts for change in now.changes):
-            return []
-        commits = self._commits
-
-        def stays(revision: int) -> bool:
-            is_chosen = revision <= commits.last and (commits.chosen is None or revision in commits.chosen)
-            return revision > commits.before and not is_chosen
-
-        past = await column_history.of(self._transaction, now)
-        return [field.name for field in self.target.fields if any(map(stays, past.lossy_casts(field)))]
-
     async def _merger(self, span: Span, records: Sides[Namespace], *, is_draft: bool) -> Documents:
         if not self.target.fields:
             return Documents()
@@ -285,14 +266,6 @@ class PairUndo:
                 "these rows were inserted or given a new primary key after DROP COLUMN; to read the old rows, use AS OF"
             )
             self._report.notices.append(Notice(message, hint))
-        for name, count in self._unconverted.items():
-            if count:
-                message = (
-                    f"table {self.name}: column {name} may be wrong in {counted(count, 'row')}, "
-                    "because the undo doesn't repeat the casts of a later ALTER … USING"
-                )
-                hint = "check the restored values; SHOW HISTORY lists the ALTER, whose casts you can apply with UPDATE"
-                self._report.notices.append(Notice(message, hint, errors.DOUBT))
 
     def _was_refreshed_later(self) -> bool:
         _, after, now = [catalog.stored(self.id) for catalog in self._commits.catalogs]
@@ -833,18 +806,10 @@ class PairUndo:
             facts = facts or ("" if now is None or replaces else self._facts)
             transaction.put(self.name, key, value, expires_at, True, INSERTED if now is None else UPDATED, facts)
             change = "INSERT" if now is None else "UPDATE"
-        if self._unconverted and value is not None:
-            self._count_unconverted(old, value)
         self.removes |= value is None or replaces
         report.pairs += 1
         report.show(change, self.name, key, old, value, remark)
         self._recent[key] = old, value, replaces
-
-    def _count_unconverted(self, old: Any, new: Any) -> None:
-        present = {} if old is None else cells.of_row(old)
-        for name, cell in cells.of_row(new).items():
-            if name in self._unconverted and cell != present.get(name):
-                self._unconverted[name] += 1
 
 
 def _joined(changes: list[Episode]) -> list[Episode]:
