@@ -281,6 +281,15 @@ class ColumnChecks:
                 hint = "to convert them to ISO 8601, " + add_option("date_format", "auto", column.name)
                 raise self._located(column.source, errors.error(errors.TYPE_MISMATCH, message, hint=hint))
 
+    def refuse_dates_in_materialized_view(self) -> None:
+        """Raise an error if the statement depends on a target's times, whose format a stored query doesn't know."""
+        for column, uses in self._flow.uses.items():
+            is_text = set(uses) <= {Use.TEXT, Use.NULL_TEST}
+            if not is_text and self._any(column, _has_written_times):
+                message = f"a materialized view would read the dates or times in column {short(column.name)} as strings"
+                hint = "use an ordinary view, or CREATE TABLE AS with a cast such as ::date"
+                raise errors.error(errors.NOT_SUPPORTED, message, hint=hint)
+
     def _any(self, column: FileColumn, test: Callable[[DataFile, str], bool]) -> bool:
         return any(test(file, column.name) for file in self._files[column.source])
 

@@ -215,6 +215,8 @@ class Opened:
             checks.refuse_undecided()
             checks.refuse_mismatches()
             checks.refuse_dates_in_arrays()
+            if isinstance(statement, ast.CreateView) and statement.materialized:
+                checks.refuse_dates_in_materialized_view()
             checks.boolean_columns(is_convertible=lambda _: False)
             prepared = checks.with_casts(statement)
         self._relations.update(statement, flow)

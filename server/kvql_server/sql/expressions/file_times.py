@@ -208,7 +208,7 @@ def takes_times(field: Field) -> bool:
 
 def _conversion_hint(slot: Slot, inputs: Sequence[pb.Input]) -> str:
     """Suggest an option that converts the dates in this slot, and leaves the file's other columns alone."""
-    forms = {given.columns[one.column]: (one.kind, one.order, one.spelling) for given in inputs for one in given.times}
+    forms = _forms_by_column(inputs)
     value = "'auto'"
     if len(forms) > 1:
         alike = [column for column, form in forms.items() if form == slot.type.times]
@@ -229,7 +229,7 @@ def kept_as_written(
     Raise 42804 if the dates of the shell's target file would be stored as strings. Those of a CSV file after FROM
     have already been converted. The target's can't be, because statements may have changed them.
     """
-    of_target = {(one.kind, one.order, one.spelling) for given in inputs if given.namespace for one in given.times}
+    of_target = _forms([one for one in inputs if one.namespace]) - _forms([one for one in inputs if not one.namespace])
     notices: list[Notice] = []
     for slot, field, name in zip(slots, fields, names, strict=True):
         if not slot.type.has_written_times or (field and takes_times(field)):
@@ -237,7 +237,7 @@ def kept_as_written(
         assert slot.type.times is not None
         hint = _conversion_hint(slot, inputs)
         if slot.type.times in of_target:
-            hint = _cast_hint(slot.type, name)
+            hint = _cast_hint(slot.type)
             if slot.type.times[0] in (DATE, TIMESTAMP):
                 message = f"the dates in column {short(name)} would be stored as strings that don't sort by time"
                 raise errors.error(errors.TYPE_MISMATCH, message, hint=hint)
@@ -246,11 +246,26 @@ def kept_as_written(
     return notices
 
 
-def _cast_hint(times: OperandType, name: str) -> str:
+def stay_in_target(namespace: str, columns: Sequence[str], slots: Sequence[Slot], inputs: Sequence[pb.Input]) -> bool:
+    """Return whether an INSERT only stores a file's times in columns of the shell's target that have their spelling."""
+    forms = _forms_by_column([one for one in inputs if one.namespace == namespace])
+    written = [(name, slot.type) for name, slot in zip(columns, slots, strict=True) if slot.type.has_written_times]
+    return all(forms.get(name) == one.times for name, one in written)
+
+
+def _forms_by_column(inputs: Sequence[pb.Input]) -> dict[str, tuple[str, str, str]]:
+    return {given.columns[one.column]: (one.kind, one.order, one.spelling) for given in inputs for one in given.times}
+
+
+def _forms(inputs: Sequence[pb.Input]) -> set[tuple[str, str, str]]:
+    return set(_forms_by_column(inputs).values())
+
+
+def _cast_hint(times: OperandType) -> str:
     """Suggest casts for a column of the shell's target file, which can't have options."""
     assert times.times is not None
     cast = "time" if times.clock_format else "timestamptz" if times.times[0] == TIMESTAMP else "date"
-    return f"to convert them, cast {short(name)} with ::{cast}; to keep their spelling, cast it with ::text"
+    return f"to convert them, add ::{cast} to the column's expression; to keep their spelling, add ::text"
 
 
 def _positions_of_times(node: Node, operands: Sequence[Item]) -> Sequence[int]:

@@ -664,10 +664,12 @@ class Selected:
             made._reads_target = reads_target
             made._may_meet_heads = bool(transaction.names.with_collections)
             if any(slot.type.has_written_times for slot in slots):
-                from kvql_server.sql.expressions.file_times import kept_as_written
+                from kvql_server.sql.expressions.file_times import kept_as_written, stay_in_target
 
                 names = [one.name for one in result.columns]
-                made.notices += kept_as_written(slots, convert.fields, names, call.statement.inputs)
+                inputs = call.statement.inputs
+                if not stay_in_target(namespace, convert.named, slots, inputs):
+                    made.notices += kept_as_written(slots, convert.fields, names, inputs)
             return made
         except BaseException:
             _close(result)
