@@ -105,7 +105,7 @@ if TYPE_CHECKING:
 else:
     apilevel, threadsafety, paramstyle = "2.0", 1, "qmark"  # as in ``kvql.dbapi``, which is slow to import
 
-__version__: Final = "0.11.0.dev0"
+__version__: Final = "0.11.0"
 
 _HOME: Final = {
     name: module
