@@ -79,7 +79,7 @@ edge-down: $(STAMP) ## Stop the processes that "make edge" started
 # if a worker is lost, end the run: pytest-xdist 3.8 would wait forever for the tests of a new one
 TESTS = $(RUN) -m pytest -q -n $(WORKERS) --max-worker-restart 0
 
-test: $(STAMP) ## Run the quick tests (under three minutes on two cores; needs neither root nor other servers)
+test: $(STAMP) ## Run the quick tests (about twelve minutes on two cores; needs neither root nor other servers)
 	@$(TESTS) -m 'not long' $(PYTEST)
 
 test-long: $(STAMP) ## Run the slow tests and those that need root, etcd, Redis, nginx or another program; ROTATION= repeats the selection from a CI run
